@@ -134,28 +134,19 @@ impl Charge {
         }
     }
 
-    /// Lets `owner` add `added_bytes` to the object `resource`, unless it would then use more than `limit_bytes`. The
-    /// entire object is charged to `owner` from then on.
-    pub(crate) fn grow(
-        &mut self,
-        owner: &Owner,
-        resource: &str,
-        added_bytes: u64,
-        mut limit_bytes: u64,
-    ) -> Result<(), OverBudget> {
+    /// Adds `added_bytes` to the object `resource`, unless its owner would then use more than `limit_bytes`.
+    pub(crate) fn grow(&mut self, resource: &str, added_bytes: u64, mut limit_bytes: u64) -> Result<(), OverBudget> {
         let mut usage = self.budget.usage.lock();
-        let taken_over = if *owner == self.owner { 0 } else { self.bytes };
-        let needed_bytes = usage.by_owner.get(owner).unwrap_or(&0) + taken_over + added_bytes;
+        let needed_bytes = usage.by_owner.get(&self.owner).unwrap_or(&0) + added_bytes;
         if usage.total / MAX_FULL_BUDGETS > limit_bytes {
             limit_bytes /= CONTENDED_DIVISOR;
         }
         if needed_bytes > limit_bytes {
             drop(usage);
-            return Err(self.budget.reject(owner, resource, needed_bytes, limit_bytes));
+            return Err(self.budget.reject(&self.owner, resource, needed_bytes, limit_bytes));
         }
-        usage.change(&self.owner, self.bytes, 0);
-        (self.owner, self.bytes) = (owner.clone(), self.bytes + added_bytes);
-        usage.change(&self.owner, 0, self.bytes);
+        usage.change(&self.owner, 0, added_bytes);
+        self.bytes += added_bytes;
         Ok(())
     }
 }
@@ -202,7 +193,7 @@ impl ExpiringBudget {
         let current = periods.pop_back_if(|(start_ms, _)| now_ms - *start_ms <= lifetime_ms / Self::PERIODS);
         let (_, charges) = periods.push_back_mut(current.unwrap_or((now_ms, BTreeMap::new())));
         let charge = charges.entry(owner.clone()).or_insert_with(|| Charge::new(&self.budget, owner.clone()));
-        charge.grow(owner, resource, bytes, limit_bytes)
+        charge.grow(resource, bytes, limit_bytes)
     }
 }
 
@@ -225,19 +216,18 @@ mod tests {
     }
 
     fn charge(budget: &Arc<Budget>, owner: &str, bytes: u64) -> Result<Charge, OverBudget> {
-        let mut charge = Charge::new(budget, Owner::default());
-        charge.grow(&owner.into(), "object", bytes, LIMIT).map(|()| charge)
+        let mut charge = Charge::new(budget, owner.into());
+        charge.grow("object", bytes, LIMIT).map(|()| charge)
     }
 
     #[test]
-    fn owner_that_grows_an_object_is_charged_for_all_of_it() {
+    fn each_owner_is_limited_until_its_charges_are_dropped() {
         let budget = Budget::new("limit", Arc::new(StoppedClock));
-        let mut shared = charge(&budget, "a", LIMIT - 1).expect("the object fits");
-        assert!(charge(&budget, "a", 2).is_err());
-        assert!(shared.grow(&"b".into(), "object", 2, LIMIT).is_err());
-        assert_eq!(shared.grow(&"b".into(), "object", 1, LIMIT), Ok(()));
-        assert!(charge(&budget, "a", LIMIT).is_ok() && charge(&budget, "b", 1).is_err());
-        drop(shared);
+        let mut object = charge(&budget, "a", LIMIT - 1).expect("the object fits");
+        assert!(charge(&budget, "a", 2).is_err() && object.grow("object", 2, LIMIT).is_err());
+        assert_eq!(object.grow("object", 1, LIMIT), Ok(()));
+        assert!(charge(&budget, "b", LIMIT).is_ok() && charge(&budget, "a", 1).is_err());
+        drop(object);
         assert_eq!((budget.max_used_bytes(), budget.rejections.get()), (0, 3));
     }
 

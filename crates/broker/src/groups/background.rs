@@ -167,7 +167,7 @@ impl Groups {
         let Some(work) = group.pending_work(&snapshot.view()) else { return };
         let Some(loaded) = self.loaded.lock().get(group_id).map(Arc::downgrade) else { return };
         state.next_assignment_ms = i64::MAX;
-        let (groups, owner, upgrades) = (self.clone(), state.charge.owner().clone(), state.upgrades);
+        let (groups, owner, upgrades) = (self.clone(), state.charges.last_owner.clone(), state.upgrades);
         self.spawn(Box::pin(async move {
             let work = groups.compute(owner, work, snapshot, || loaded.strong_count() > 0).await;
             if let Some(loaded) = loaded.upgrade() {
@@ -216,7 +216,7 @@ impl Groups {
             return;
         };
         let growth = Growth { bytes: work.added_bytes(group), is_existing_member: true };
-        let owner = state.charge.owner().clone();
+        let owner = state.charges.last_owner.clone();
         if self.admit(&loaded.id, &mut state, &owner, growth, None).is_ok()
             && let AnyGroup::Consumer(group) = &mut state.group
         {

@@ -6,6 +6,7 @@
 //! controller in the same order.
 
 mod background;
+mod charges;
 mod classic;
 mod consumer;
 mod offset_expiry;
@@ -34,7 +35,8 @@ use chronik_quorum::{ControllerHandle, SubmitError};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot, watch};
 
-use crate::budget::{Budget, Charge, OverBudget, Owner};
+use self::charges::GroupCharges;
+use crate::budget::{Budget, OverBudget, Owner};
 use crate::settings::LiveSettings;
 
 pub(crate) use classic::{DescribeGroupError, GroupDescription};
@@ -89,8 +91,8 @@ struct LoadedGroupState {
     /// Whether a task is writing this group's changes, or its deletion, to the metadata log.
     storing: bool,
     /// The group's share of the members budget.
-    charge: Charge,
-    /// Whether the current operation may have changed the group's size, so that `charge` must be updated.
+    charges: GroupCharges,
+    /// Whether the current operation may have changed the group's size, so that `charges` must be updated.
     is_resized: bool,
     /// The earliest start of the next assignment computation in monotonic milliseconds, or `i64::MAX` while one is
     /// running.
@@ -171,6 +173,13 @@ impl AnyGroup {
         }
     }
 
+    fn member_sizes(&self) -> Vec<(&str, usize)> {
+        match self {
+            AnyGroup::Classic(group) => group.member_sizes(),
+            AnyGroup::Consumer(group) => group.member_sizes(),
+        }
+    }
+
     fn next_deadline_ms(&self) -> Option<i64> {
         match self {
             AnyGroup::Classic(group) => group.next_deadline_ms(),
@@ -224,9 +233,8 @@ impl Groups {
         ]
     }
 
-    /// Checks an operation of `owner` that adds `growth` to a group's members against both budgets, and charges the
-    /// group to `owner`. An operation that adds nothing is always admitted. `protocol_type` is that of a JoinGroup
-    /// request.
+    /// Checks an operation of `owner` that adds `growth` to a group's members against both budgets, and reserves the
+    /// bytes. An operation that adds nothing is always admitted. `protocol_type` is that of a JoinGroup request.
     fn admit(
         &self,
         group_id: &str,
@@ -253,9 +261,14 @@ impl Groups {
         if record_bytes > charged_bytes && needed_bytes > stored_limit {
             return Err(self.offsets_budget.reject(owner, group_id, needed_bytes, stored_limit));
         }
-        let overhead = if state.charge.bytes() == 0 { loaded_bytes(group_id) } else { 0 };
+        let overhead = if state.charges.is_empty() { loaded_bytes(group_id) } else { 0 };
         state.is_resized = true;
-        state.charge.grow(owner, group_id, (growth.bytes + overhead) as u64, limit(config.groups.members_budget_bytes))
+        state.charges.reserve(
+            owner,
+            group_id,
+            (growth.bytes + overhead) as u64,
+            limit(config.groups.members_budget_bytes),
+        )
     }
 
     /// Submits a change of a group's state or offsets to the controller. The controller accepts it only if no other
@@ -334,7 +347,7 @@ impl Groups {
             to_store: None,
             durability_waiters: Vec::new(),
             storing: false,
-            charge: Charge::new(&self.members_budget, owner.unwrap_or_default()),
+            charges: GroupCharges::new(&self.members_budget, owner.unwrap_or_default()),
             is_resized: false,
             next_assignment_ms: 0,
             upgrades: 0,
@@ -436,7 +449,7 @@ impl Groups {
     /// Removes the group from memory. The next request reloads it from the metadata image.
     fn unload(&self, loaded: &Arc<LoadedGroup>, mut state: MutexGuard<'_, LoadedGroupState>) {
         state.is_unloaded = true;
-        state.charge.set(0);
+        state.charges.clear();
         let timer_ms = state.timer_ms.take();
         drop(state);
         self.remove_entry(loaded, timer_ms);
@@ -492,10 +505,13 @@ fn loaded_bytes(group_id: &str) -> usize {
 }
 
 impl LoadedGroupState {
-    /// Charges the group's current size to its owner. An idle group costs nothing, because it is about to be unloaded.
+    /// Charges the group's current size to its owners. An idle group costs nothing, because it is about to be unloaded.
     fn update_charge(&mut self, group_id: &str) {
-        let is_idle = self.group.is_idle() && !self.storing && self.to_store.is_none();
-        self.charge.set(if is_idle { 0 } else { (loaded_bytes(group_id) + self.group.memory_bytes()) as u64 });
+        if self.group.is_idle() && !self.storing && self.to_store.is_none() {
+            self.charges.clear();
+        } else {
+            self.charges.update(&self.group.member_sizes(), loaded_bytes(group_id) + self.group.memory_bytes());
+        }
     }
 
     fn register_waiter(&mut self) -> (Waiter, oneshot::Receiver<ClassicResponse>) {

@@ -32,7 +32,7 @@ impl LoadedGroupState {
         if self.is_lost || !self.has_pending_writes() {
             return None;
         }
-        let owner = self.charge.owner().to_string();
+        let owner = self.charges.main_owner.to_string();
         if let Some(generation) = self.to_store.take() {
             return Some(GroupWrite::Generation(GroupRecord { owner, ..generation }));
         }

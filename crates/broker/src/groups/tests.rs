@@ -9,6 +9,7 @@ use chronik_metadata::record::GroupRecord;
 use chronik_metadata::request::StoreGroup;
 use chronik_protocol::messages::ListGroupsRequest;
 
+use crate::budget::Charge;
 use crate::testing::TestBroker;
 
 const GROUP: &str = "g";
@@ -84,6 +85,32 @@ fn stored_group_id_that_no_response_can_contain_is_hidden_and_removed() {
         assert_eq!(TestBroker::send_request(address, ListGroupsRequest::default(), 0).await.groups, []);
         api.group.groups.expire_offsets(i64::MAX).await;
         assert_eq!(api.controller.image().group_count(), 0);
+    });
+    running.stop();
+}
+
+#[test]
+fn principal_is_charged_only_for_what_it_adds_to_a_shared_group() {
+    let running = TestBroker::start();
+    let api = running.broker.api.clone();
+    running.run(async move {
+        let groups = &api.group.groups;
+        let (large, small) = ("User:large".into(), "User:small".into());
+        let all = || Box::new(|_: &str| true);
+        let large_member = Heartbeat { client_id: "c".repeat(30_000), ..join_request("a") };
+        assert!(groups.consumer_heartbeat(GROUP, &large, large_member, true, all()).await.is_ok());
+        let used_bytes = || {
+            let mut probe = Charge::new(&groups.members_budget, "User:small".into());
+            (0..).step_by(100).find(|limit| probe.grow(GROUP, 0, *limit).is_ok()).expect("some limit is enough")
+        };
+        let wrong_epoch = Heartbeat { member_epoch: 99, client_id: "c".repeat(31_000), ..join_request("a") };
+        assert!(groups.consumer_heartbeat(GROUP, &small, wrong_epoch, true, all()).await.is_err());
+        assert_eq!(used_bytes(), 0, "a rejected request should cost nothing");
+        assert!(groups.consumer_heartbeat(GROUP, &small, join_request("b"), true, all()).await.is_ok());
+        assert!((1..10_000).contains(&used_bytes()), "the other principal's member should not be charged");
+        let image = api.controller.image();
+        let stored = image.group(GROUP).and_then(|group| group.membership_charge(GROUP));
+        assert_eq!(stored.map(|(owner, _)| owner), Some("User:large"));
     });
     running.stop();
 }

@@ -238,6 +238,15 @@ impl ClassicGroup {
         members.chain(pending).chain(names).sum::<usize>() + self.assignment_bytes()
     }
 
+    /// Returns each member's part of [`ClassicGroup::memory_bytes`], by instance ID or else by member ID.
+    pub fn member_sizes(&self) -> Vec<(&str, usize)> {
+        let members = self
+            .members
+            .iter()
+            .map(|(id, member)| (member.instance_id.as_ref().unwrap_or(id).as_str(), member.memory_bytes(id)));
+        members.chain(self.pending.keys().map(|id| (id.as_str(), member_bytes(id)))).collect()
+    }
+
     /// Returns the size of the assignment that is being written, or else of the current one.
     fn assignment_bytes(&self) -> usize {
         match &self.storing {

@@ -222,6 +222,15 @@ impl ConsumerGroup {
         members.sum::<usize>() + self.target_bytes + self.subscriptions.memory_bytes()
     }
 
+    /// Returns each member's part of [`ConsumerGroup::memory_bytes`], by instance ID or else by member ID.
+    pub fn member_sizes(&self) -> Vec<(&str, usize)> {
+        let sizes = self.members.iter().map(|(id, member)| {
+            let name = member.subscription.instance_id.as_ref().unwrap_or(id);
+            (name.as_str(), member_bytes(id) + member.subscription_bytes)
+        });
+        sizes.collect()
+    }
+
     /// Returns the member that has this instance ID or member ID, and its member ID.
     fn find_member(&self, member_id: &str, instance_id: Option<&str>) -> Option<(&String, &Member)> {
         let static_id = instance_id.and_then(|instance_id| self.static_members.get(instance_id));
