@@ -622,6 +622,7 @@ impl Connection {
     fn is_from_follower(&self, frame: &Bytes) -> bool {
         let config = self.network.settings.config();
         frame::has_client_id(frame, NODE_CLIENT_ID)
+            && self.network.peers.has_metadata()
             && is_node(&config, &self.network.peers.image(), &config.inter_broker.brokers, &self.origin)
     }
 
@@ -629,18 +630,35 @@ impl Connection {
     fn handle_peer_request(&mut self, request: Result<PeerRequest, PeerError>) -> PendingResponse {
         let config = self.network.settings.config();
         let listener = &config.inter_broker.controllers;
+        let are_acls_known = config.authorizer.is_none() || self.network.peers.has_metadata();
         if !is_node(&config, &self.network.peers.image(), listener, &self.origin) {
             let reason = self.network.audit.log_node_impersonation(&self.origin, listener);
             return PendingResponse::Ready(Reply::Close(reason).into());
         }
-        self.is_node = true;
-        self.guard.remove_closer();
+        if are_acls_known {
+            self.is_node = true;
+            self.guard.remove_closer();
+        }
         let request = match request {
             Ok(request) => request,
             Err(e) => return PendingResponse::Ready(Reply::Close(e.to_string()).into()),
         };
         let correlation_id = request.correlation_id;
-        let response = self.network.peers.serve(request);
+        let response = if are_acls_known {
+            self.network.peers.serve(request)
+        } else {
+            // The request has no effect until it has been authorized with the stored ACLs.
+            let (network, origin) = (self.network.clone(), self.origin.clone());
+            Box::pin(async move {
+                let image = network.peers.loaded_image().await;
+                let config = network.settings.config();
+                let listener = &config.inter_broker.controllers;
+                if !is_node(&config, &image, listener, &origin) {
+                    return Err(network.audit.log_node_impersonation(&origin, listener));
+                }
+                network.peers.serve(request).await
+            })
+        };
         PendingResponse::Running(Box::pin(async move { api::respond_to_peer(correlation_id, response.await).into() }))
     }
 

@@ -94,6 +94,8 @@ pub(crate) struct Peers {
     /// The identity and cluster state that this node reports when another node asks for them. `None` until startup has
     /// determined them.
     discovery_info: watch::Sender<Option<DiscoveryInfo>>,
+    /// The locally stored metadata, which is used until `log` is set. `None` until startup has loaded it.
+    stored_image: watch::Sender<Option<Arc<Image>>>,
     log: OnceLock<Arc<LocalLog>>,
     controller: OnceLock<ControllerHandle>,
     incoming: Mutex<Reassembler>,
@@ -139,6 +141,7 @@ impl Peers {
             broker_dialer,
             weak_self: weak_self.clone(),
             discovery_info: watch::Sender::new(None),
+            stored_image: watch::Sender::new(None),
             log,
             controller,
             incoming: Mutex::default(),
@@ -179,9 +182,28 @@ impl Peers {
         dialer.principal(&config.listeners[listener]).ok()
     }
 
-    /// Returns the latest local metadata image. During startup, the image is empty until the metadata log is running.
+    /// Returns the latest local metadata image. It is empty until [`Peers::has_metadata`] is true.
     pub(crate) fn image(&self) -> Arc<Image> {
-        self.log.get().map_or_else(Arc::default, |log| log.image())
+        // This is borrowed first, because `set_log` releases the stored image after it has set the log.
+        let stored = self.stored_image.borrow();
+        self.log.get().map(|log| log.image()).or_else(|| stored.clone()).unwrap_or_default()
+    }
+
+    /// Sets the metadata that this node has loaded from its disk.
+    pub(crate) fn set_stored_image(&self, image: Image) {
+        self.stored_image.send_replace(Some(Arc::new(image)));
+    }
+
+    /// Returns whether this node has loaded its metadata, and therefore knows its ACLs.
+    pub(crate) fn has_metadata(&self) -> bool {
+        self.stored_image.borrow().is_some()
+    }
+
+    /// Waits until this node has loaded its metadata, and returns the latest image.
+    pub(crate) async fn loaded_image(&self) -> Arc<Image> {
+        // The wait cannot fail, because `self` holds the sender.
+        let _ = self.stored_image.subscribe().wait_for(Option::is_some).await;
+        self.image()
     }
 
     /// Sets this node's response to discovery requests, which other nodes send to learn its identity and cluster
@@ -196,6 +218,7 @@ impl Peers {
         // Setting these cells cannot fail, because this function is called only once: a broker has one metadata log and
         // one controller handle.
         let _ = (self.log.set(log.clone()), self.controller.set(controller));
+        self.set_stored_image(Image::default());
         self.env.tasks.spawn_control(Box::pin(self.clone().poll_while_unreachable(log.clone())));
         self.env.tasks.spawn_control(Box::pin(self.clone().prefetch_addresses(log)));
     }

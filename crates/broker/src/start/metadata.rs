@@ -138,6 +138,7 @@ pub(super) async fn open(
     // The metadata log was durable below this offset when the broker last wrote its checkpoint files.
     let recovery_point = checkpoints.get(META, 0).recovery_point;
     let (opened, has_lost_log) = open_log(env, config, dir, peers, &seeds, recovery_point).await?;
+    peers.set_stored_image(opened.image().clone());
     if opened.image().quorum().nth(1).is_some()
         && let Some(principal) =
             locked_out_principal(config, opened.image().acls(), &|listener| peers.principal_on(config, listener))

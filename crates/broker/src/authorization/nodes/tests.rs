@@ -1,12 +1,14 @@
 //! Tests of which principals are accepted as cluster nodes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_metadata::Record;
 use chronik_metadata::record::AclRecord;
 
 use super::*;
-use crate::testing::test_config;
+use crate::peers::Peers;
+use crate::testing::{TestBroker, test_config};
 
 const AUTHORIZER: (&str, &str) = ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
 const EVERYONE: (&str, &str) = ("allow.everyone.if.no.acl.found", "true");
@@ -54,6 +56,23 @@ fn node_needs_cluster_action_once_the_cluster_has_acls() {
     let by_host = [(ALLOW, "alice", CLUSTER_ACTION, "10.0.0.9"), (ALLOW, "two", CLUSTER_ACTION, "10.0.0.1")];
     assert_eq!(accepted(&by_host), [true, false]);
     assert_eq!(accepted(&[(ALLOW, "*", CLUSTER_ACTION, "*"), (DENY, "alice", CLUSTER_ACTION, "*")]), [true, false]);
+}
+
+#[test]
+fn stored_acls_apply_before_the_metadata_log_runs() {
+    let running = TestBroker::start();
+    let env = running.broker.api.data.env.clone();
+    let image = running.run(async move {
+        let peers = Peers::new(&env, &test_config(&[]).1).expect("the settings are valid");
+        assert!(!peers.has_metadata());
+        assert!(tokio::time::timeout(Duration::ZERO, peers.loaded_image()).await.is_err());
+        let acls = [(ALLOW, "*", CLUSTER_ACTION, "*"), (DENY, "alice", CLUSTER_ACTION, "*")];
+        peers.set_stored_image(image_with_acls(&acls));
+        peers.loaded_image().await
+    });
+    let (_, config) = test_config(&[AUTHORIZER, EVERYONE]);
+    assert_eq!(["two", "alice"].map(|name| is_accepted_as_node(&config, &image, name)), [true, false]);
+    running.stop();
 }
 
 #[test]
