@@ -152,15 +152,10 @@ impl Partitions {
         }
     }
 
-    /// Opens the log of a local replica. Returns `None` if its metadata or configuration changed in the meantime.
+    /// Opens the log of a local replica. Returns `None` if its metadata or configuration changed in the meantime, or
+    /// if its directory had to be removed first.
     fn try_open_replica(&self, key: PartitionKey, as_leader: bool) -> Result<Option<Arc<Partition>>, ErrorCode> {
-        if let Some(Ok(name)) =
-            self.controller.image().topic_by_id(key.topic_id).map(|topic| TopicName::new(topic.name()))
-        {
-            // Waiting for a removal here keeps the lock free for other logs. `open_log` repeats it and reports errors.
-            let _ = self.finish_removal(&name, key.index);
-        }
-        let _opening = self.opening.lock();
+        let opening = self.opening.lock();
         if let Some(partition) = self.open.read().get(&key) {
             return Ok(Some(partition.clone()));
         }
@@ -176,13 +171,17 @@ impl Partitions {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         let name = TopicName::new(topic.name()).map_err(|_| ErrorCode::InvalidTopicException)?;
-        let partition = self.open_log(&image, key, &name, metadata).map_err(|e| {
+        let report = |e: OpenError| {
             if let OpenError::Io { error, .. } = &e {
                 self.files.close_files_after(error);
             }
             error!(topic = %name, partition = key.index, "cannot open the partition's log, so the replica is unavailable: {e}");
             ErrorCode::KafkaStorageError
-        })?;
+        };
+        let Some(partition) = self.open_log(&image, key, &name, metadata).map_err(report)? else {
+            drop(opening);
+            return self.finish_removal(&name, key.index).map(|()| None).map_err(report);
+        };
         let partition = Arc::new(partition);
         if as_leader && partition.log_epoch() > metadata.leader_epoch {
             // The log has a newer leader epoch than the metadata. The client retries and succeeds once the controller

@@ -17,13 +17,16 @@ use crate::fault_injection::{Fault, is_injected};
 impl Partitions {
     /// Opens a partition's log, and runs log recovery if it was not closed cleanly. The caller must hold the `opening`
     /// lock or otherwise have exclusive access to the partition.
+    ///
+    /// Returns `None` if the directory is queued for removal. The caller must then release the lock, call
+    /// [`Partitions::finish_removal`] and try again.
     pub(super) fn open_log(
         &self,
         image: &Image,
         key: PartitionKey,
         topic: &TopicName,
         metadata: &chronik_metadata::Partition,
-    ) -> Result<Partition, OpenError> {
+    ) -> Result<Option<Partition>, OpenError> {
         let path = self.directories.path_of(topic.as_str(), key.index);
         let io = |error| OpenError::Io { path: path.clone(), error };
         // A partition of a deleted topic with the same name may still be open because the deletion has not been applied
@@ -32,7 +35,9 @@ impl Partitions {
         if let Some(topic_id) = earlier_topic_id {
             self.queue_removal(topic, PartitionKey { topic_id, index: key.index });
         }
-        self.finish_removal(topic, key.index).map_err(io)?;
+        if self.removals.contains(topic, key.index) {
+            return Ok(None);
+        }
         if self.dir.has_failed() && self.dir.unclean().start_mode(key) == LastShutdown::Unclean {
             // This log needs crash recovery, but the data directory is marked as failed, for example after a write or
             // fsync error. An fsync can then no longer be trusted to make the recovered log durable.
@@ -61,6 +66,9 @@ impl Partitions {
         let (log, recovery) = match open() {
             Err(OpenError::TopicIdMismatch { found, .. }) if image.topic_by_id(found).is_none() => {
                 self.vacate_directory(image, topic, key.index, found).map_err(io)?;
+                if self.removals.contains(topic, key.index) {
+                    return Ok(None);
+                }
                 open()?
             }
             other => other?,
@@ -103,7 +111,8 @@ impl Partitions {
             lost_before,
         };
         let (now_ms, checkpoints) = (self.env.clock.monotonic_ms() as i64, self.checkpoints.clone());
-        Ok(Partition::new(params, self.settings.node_id(), now_ms, checkpoints, self.dir.clone(), self.metrics.clone()))
+        let node_id = self.settings.node_id();
+        Ok(Some(Partition::new(params, node_id, now_ms, checkpoints, self.dir.clone(), self.metrics.clone())))
     }
 
     pub(super) fn topic_config(&self, image: &Image, topic: &str) -> TopicConfig {

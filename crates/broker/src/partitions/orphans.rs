@@ -147,7 +147,7 @@ impl Partitions {
         let occupant = PartitionKey { topic_id: occupant_id, index };
         if image.was_deleted(occupant_id) {
             self.queue_removal(topic, occupant);
-            return self.finish_removal(topic, index);
+            return Ok(());
         }
         let not_moved = self.set_aside(&[self.stray(topic, occupant)])?;
         not_moved.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))

@@ -17,7 +17,7 @@ use chronik_metadata::request::RaiseLeaderEpochs;
 use chronik_metadata::{Image, Partition, Topic};
 use chronik_protocol::types::{BrokerId, PartitionId, PartitionKey, TopicName};
 use chronik_quorum::ControllerHandle;
-use chronik_storage::{LastShutdown, unclean};
+use chronik_storage::{LastShutdown, OpenError, unclean};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info};
@@ -35,12 +35,18 @@ impl Partitions {
             return Ok(());
         };
         let key = PartitionKey { topic_id: topic.id, index };
-        let partition = self.open_log(image, key, name, metadata).map(Arc::new).map_err(|e| {
+        let report = |e: OpenError| {
             error!(topic = %name, partition = index,
                 "cannot recover the log; the replica is unavailable, and recovery is retried when it is next \
                  accessed: {e}");
             key
-        })?;
+        };
+        let partition = loop {
+            match self.open_log(image, key, name, metadata).map_err(report)? {
+                Some(partition) => break Arc::new(partition),
+                None => self.finish_removal(name, index).map_err(report)?,
+            }
+        };
         if !partition.close() {
             return Err(key);
         }

@@ -9,6 +9,7 @@ use std::io;
 use chronik_env::fs::is_disk_full;
 use chronik_metadata::Image;
 use chronik_protocol::types::{PartitionId, PartitionKey, TopicId, TopicName};
+use chronik_storage::OpenError;
 use parking_lot::Mutex;
 
 use super::Partitions;
@@ -18,7 +19,7 @@ use super::Partitions;
 pub(super) struct Removals {
     queue: Mutex<BTreeSet<(TopicName, PartitionId, TopicId)>>,
     /// Lock held while a batch is processed.
-    batch_lock: Mutex<()>,
+    pub(super) batch_lock: Mutex<()>,
 }
 
 impl Removals {
@@ -83,11 +84,17 @@ impl Partitions {
         }
     }
 
-    /// Completes a queued removal of the partition's directory, so that a log can be opened there.
-    pub(super) fn finish_removal(&self, topic: &TopicName, index: PartitionId) -> io::Result<()> {
+    /// Completes a queued removal of the partition's directory, so that a log can be opened there. The caller must
+    /// not hold the `opening` lock, because this can take as long as an entire batch.
+    pub(super) fn finish_removal(&self, topic: &TopicName, index: PartitionId) -> Result<(), OpenError> {
         let result = if self.removals.contains(topic, index) { self.remove_queued() } else { Ok(()) };
         // The error may concern a different directory in the same batch.
-        result.or_else(|e| if self.removals.contains(topic, index) { Err(e) } else { Ok(()) })
+        match result {
+            Err(error) if self.removals.contains(topic, index) => {
+                Err(OpenError::Io { path: self.directories.path_of(topic.as_str(), index), error })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Removes the checkpoint entries of all queued replicas with one write of the checkpoint files, and then their

@@ -3,38 +3,79 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_env::block::BlockPool;
-use chronik_metadata::request::{CreateTopics, NewTopic, TopicDefaults};
+use chronik_metadata::request::{CreateTopics, DeleteTopics, NewTopic, TopicDefaults, TopicRef};
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::types::TopicName;
 
 use super::Partitions;
 use crate::directory::{Checkpoints, DataDir};
 use crate::testing::TestBroker;
 
-/// The metrics endpoint is available before recovery finishes, and a scrape must not open a log that is being
-/// recovered.
-#[test]
-fn logs_cannot_be_opened_until_recovery_finishes() {
-    let running = TestBroker::start();
-    let api = running.broker.api.clone();
-    let controller = api.controller.clone();
+fn create_topic(running: &TestBroker) {
+    let controller = running.broker.api.controller.clone();
     running.run(async move {
         let topic = NewTopic { name: "t".to_owned(), num_partitions: 1, replication_factor: 1, ..NewTopic::default() };
         let defaults = TopicDefaults { num_partitions: 1, replication_factor: 1 };
         let request = CreateTopics { topics: vec![topic], validate_only: false, defaults };
         controller.create_topics(request).await.expect("the controller handles the request");
     });
+}
+
+/// Returns partitions in a separate data directory, to which no reconciler applies metadata changes.
+fn separate_partitions(running: &TestBroker) -> Partitions {
+    let api = &running.broker.api;
     let (env, controller) = (api.data.env.clone(), api.controller.clone());
     let dir =
         Arc::new(DataDir::open(env.clone(), Path::new("/other"), (1, true), None).expect("the data directory opens"));
     let checkpoints = Arc::new(Checkpoints::open(dir.clone()).expect("the checkpoints load"));
-    let settings = api.data.settings.clone();
-    let partitions = Partitions::new(env, dir.clone(), checkpoints, settings, controller, BlockPool::default());
-    let image = api.controller.image();
-    let topic = image.topic("t").expect("the topic exists");
-    assert_eq!(partitions.get_leader(topic, 0).err(), Some(ErrorCode::NotLeaderOrFollower));
-    dir.unclean().finish_recovery(BTreeSet::new()).expect("recovery finishes");
-    assert!(partitions.get_leader(topic, 0).is_ok());
+    Partitions::new(env, dir, checkpoints, api.data.settings.clone(), controller, BlockPool::default())
+}
+
+fn open_error(partitions: &Partitions) -> Option<ErrorCode> {
+    let image = partitions.controller.image();
+    partitions.get_leader(image.topic("t").expect("the topic exists"), 0).err()
+}
+
+/// The metrics endpoint is available before recovery finishes, and a scrape must not open a log that is being
+/// recovered.
+#[test]
+fn logs_cannot_be_opened_until_recovery_finishes() {
+    let running = TestBroker::start();
+    create_topic(&running);
+    let partitions = separate_partitions(&running);
+    assert_eq!(open_error(&partitions), Some(ErrorCode::NotLeaderOrFollower));
+    partitions.dir.unclean().finish_recovery(BTreeSet::new()).expect("recovery finishes");
+    assert_eq!(open_error(&partitions), None);
+    running.stop();
+}
+
+#[test]
+fn recreated_topic_waits_for_removals_without_blocking_other_logs() {
+    let running = TestBroker::start();
+    create_topic(&running);
+    let partitions = separate_partitions(&running);
+    partitions.dir.unclean().finish_recovery(BTreeSet::new()).expect("recovery finishes");
+    assert_eq!(open_error(&partitions), None);
+    let controller = partitions.controller.clone();
+    running.run(async move {
+        let request = DeleteTopics { topics: vec![TopicRef::Name("t".to_owned())] };
+        controller.delete_topics(request).await.expect("the controller handles the request");
+    });
+    create_topic(&running);
+    let name = TopicName::new("t").expect("the name is valid");
+    std::thread::scope(|scope| {
+        let batch = partitions.removals.batch_lock.lock();
+        let opener = scope.spawn(|| open_error(&partitions));
+        while !partitions.removals.contains(&name, 0) {
+            assert!(!opener.is_finished(), "the new log should wait for the removal of the old one");
+            std::thread::yield_now();
+        }
+        assert!(partitions.opening.try_lock_for(Duration::from_secs(10)).is_some(), "other logs cannot be opened");
+        drop(batch);
+        assert_eq!(opener.join().expect("the thread should not panic"), None);
+    });
     running.stop();
 }
