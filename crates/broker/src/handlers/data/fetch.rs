@@ -687,8 +687,14 @@ fn respond(cx: &Context<'_>, mut kind: FetchKind, result: FetchResult<'_>, param
         FetchKind::New(targets) => {
             let (is_privileged, now_ms) =
                 (params.is_node && params.follower.is_some(), cx.broker.env.clock.monotonic_ms());
-            response.session_id =
-                cx.broker.fetch_sessions.create(session_owner(cx), targets, params.by_topic_id, is_privileged, now_ms);
+            response.session_id = cx.broker.fetch_sessions.create(
+                session_owner(cx),
+                cx.owner(),
+                targets,
+                params.by_topic_id,
+                is_privileged,
+                now_ms,
+            );
         }
         FetchKind::Incremental(session) => response.session_id = session.id(),
     }

@@ -3,6 +3,9 @@
 //! The cache limits both the number of sessions and the total number of partitions, and evicts the least recently used
 //! sessions first. Session ID 0 means no session. A fetch has exclusive ownership of its session's partitions until it
 //! completes.
+//!
+//! One principal may use all free space. If the cache is full, the principal with the largest share loses sessions to
+//! those with smaller shares, so it can neither keep them out nor evict their active sessions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,6 +16,8 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::fetch_request::FetchRequest;
 use chronik_security::Principal;
 use parking_lot::Mutex;
+
+use crate::budget::Owner;
 
 pub(crate) use self::targets::{LastSentOffsets, NO_OFFSETS_SENT, Target, TargetKey, Targets};
 
@@ -38,6 +43,10 @@ pub(crate) type SessionOwner = (Arc<Principal>, usize);
 
 struct CachedSession {
     owner: SessionOwner,
+    /// The principal or IP address whose share of the cache includes this session.
+    charged_to: Owner,
+    /// The number of partitions, which is also known while a fetch is using them.
+    size: usize,
     epoch: i32,
     by_topic_id: bool,
     /// Whether the session belongs to a follower.
@@ -46,12 +55,6 @@ struct CachedSession {
     targets: Option<Targets>,
     /// The time of last use, in monotonic milliseconds.
     last_used_ms: u64,
-}
-
-impl CachedSession {
-    fn partitions(&self) -> usize {
-        self.targets.as_ref().map_or(0, Targets::len)
-    }
 }
 
 type SessionsById = BTreeMap<i32, Arc<Mutex<CachedSession>>>;
@@ -183,6 +186,7 @@ impl FetchSessions {
         let targets = session.targets.take().ok_or(ErrorCode::InvalidFetchSessionEpoch)?;
         session.epoch = next_epoch(epoch);
         session.last_used_ms = now_ms;
+        let size = session.size;
         drop(session);
         let mut open = OpenSession { id, session: shared, targets };
         if !open.targets.update(request) {
@@ -190,6 +194,9 @@ impl FetchSessions {
             // The session exceeded a limit on its partition count or topic name length. The client falls back to a full
             // fetch, which gets a new session only if it is within the limits.
             return Err(ErrorCode::FetchSessionIdNotFound);
+        }
+        if open.targets.len() != size {
+            open.session.lock().size = open.targets.len();
         }
         Ok(open)
     }
@@ -207,6 +214,7 @@ impl FetchSessions {
     pub(crate) fn create(
         &self,
         owner: SessionOwner,
+        charged_to: Owner,
         mut targets: Targets,
         by_topic_id: bool,
         is_privileged: bool,
@@ -219,7 +227,9 @@ impl FetchSessions {
         // Evicted sessions are dropped after the lock is released, because every fetch needs that lock.
         let mut evicted = Vec::new();
         let mut by_id = self.by_id.lock();
-        if !self.reserve_or_evict(&mut by_id, &mut targets, is_privileged, now_ms, &mut evicted) {
+        if !self.reserve_or_evict(&mut by_id, &mut targets, is_privileged, now_ms, &mut evicted)
+            && !self.reserve_from_largest_share(&mut by_id, &mut targets, &charged_to, &mut evicted)
+        {
             return 0;
         }
         let id = loop {
@@ -230,6 +240,8 @@ impl FetchSessions {
         };
         let session = CachedSession {
             owner,
+            charged_to,
+            size: targets.len(),
             epoch: next_epoch(INITIAL_EPOCH),
             by_topic_id,
             is_privileged,
@@ -259,8 +271,7 @@ impl FetchSessions {
         let evictable = idle.filter_map(|(&id, session)| {
             let session = session.lock();
             let is_old = now_ms.saturating_sub(session.last_used_ms) >= MIN_EVICTION_MS;
-            (is_old || is_privileged && !session.is_privileged)
-                .then(|| (session.last_used_ms, id, session.partitions()))
+            (is_old || is_privileged && !session.is_privileged).then(|| (session.last_used_ms, id, session.size))
         });
         let mut unused: Vec<_> = evictable.collect();
         unused.sort_unstable();
@@ -269,13 +280,60 @@ impl FetchSessions {
         if by_id.len() - unused.len() >= self.max_sessions || available_after_eviction < new.len() {
             return false;
         }
-        unused.into_iter().any(|(_, id, _)| {
-            if let Some(session) = by_id.remove(&id) {
-                session.lock().targets.iter_mut().for_each(Targets::release_budget);
-                evicted.push(session);
+        unused.into_iter().any(|(_, id, _)| self.evict_and_reserve(by_id, id, new, evicted))
+    }
+
+    /// Evicts consumer sessions of the principal with the largest share, least recently used first, as long as that
+    /// share stays at least as large as that of `charged_to`. Returns whether the new session then fits.
+    fn reserve_from_largest_share(
+        &self,
+        by_id: &mut SessionsById,
+        new: &mut Targets,
+        charged_to: &Owner,
+        evicted: &mut Vec<Arc<Mutex<CachedSession>>>,
+    ) -> bool {
+        // A session counts with the larger of its fractions of the two limits, expressed in partitions.
+        let weight = |partitions: usize| partitions.max(MAX_TOTAL_PARTITIONS / self.max_sessions);
+        let mut shares: BTreeMap<Owner, (usize, Vec<_>)> = BTreeMap::new();
+        for (&id, session) in by_id.iter() {
+            let session = session.lock();
+            if !session.is_privileged {
+                let (share, sessions) = shares.entry(session.charged_to.clone()).or_default();
+                *share += weight(session.size);
+                sessions.push((session.last_used_ms, id, weight(session.size)));
             }
-            by_id.len() < self.max_sessions && new.reserve_budget(&self.budget)
-        })
+        }
+        let needed = weight(new.len());
+        let own_share = shares.remove(charged_to).map_or(0, |(share, _)| share) + needed;
+        let Some((share, mut sessions)) = shares.into_values().max_by_key(|(share, _)| *share) else { return false };
+        sessions.sort_unstable();
+        let mut freed = 0;
+        // Sessions that a fetch is using are evicted too, because a client can keep its sessions busy. Their partitions
+        // become available only to a later request.
+        for (_, id, session_weight) in sessions {
+            if freed < needed && share - freed - session_weight >= own_share {
+                freed += session_weight;
+                if self.evict_and_reserve(by_id, id, new, evicted) {
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
+    /// Evicts the session `id`, and returns whether space for the new session could then be reserved.
+    fn evict_and_reserve(
+        &self,
+        by_id: &mut SessionsById,
+        id: i32,
+        new: &mut Targets,
+        evicted: &mut Vec<Arc<Mutex<CachedSession>>>,
+    ) -> bool {
+        if let Some(session) = by_id.remove(&id) {
+            session.lock().targets.iter_mut().for_each(Targets::release_budget);
+            evicted.push(session);
+        }
+        by_id.len() < self.max_sessions && new.reserve_budget(&self.budget)
     }
 }
 

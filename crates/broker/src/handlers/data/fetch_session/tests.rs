@@ -55,7 +55,7 @@ fn create_from(sessions: &FetchSessions, request: FetchRequest, by_topic_id: boo
     for position in targets.pending() {
         targets.record_sent(position, sent_offsets(5), false);
     }
-    sessions.create(owner(), targets, by_topic_id, false, now_ms)
+    sessions.create(owner(), "User:alice".into(), targets, by_topic_id, false, now_ms)
 }
 
 fn create(sessions: &FetchSessions, partitions: &[i32]) -> i32 {
@@ -337,7 +337,9 @@ fn session_count_is_limited_and_epoch_wraps() {
 #[test]
 fn follower_evicts_consumer_session_but_not_another_follower() {
     let sessions = FetchSessions::new(1, Random::from_seed(1));
-    let create_follower = || sessions.create(owner(), Targets::from_request(&request(0, 0, &[1], &[])), false, true, 0);
+    let create_follower = || {
+        sessions.create(owner(), "User:alice".into(), Targets::from_request(&request(0, 0, &[1], &[])), false, true, 0)
+    };
     assert_ne!(create(&sessions, &[1]), 0);
     assert_ne!(create_follower(), 0);
     assert_eq!((create(&sessions, &[1]), create_follower()), (0, 0));
@@ -353,4 +355,18 @@ fn session_cannot_be_used_or_closed_by_another_principal_or_listener() {
         assert_eq!([1, 2, INITIAL_EPOCH, FINAL_EPOCH].map(error), [not_found, not_found, None, None]);
     }
     assert!(sessions.begin(&owner(), request(id, 1, &[], &[]), false, 0).is_ok());
+}
+
+#[test]
+fn full_cache_is_shared_equally_between_principals() {
+    // The first case reaches the limit on sessions, and the second the limit on partitions.
+    for (max_sessions, size) in [(5, 1), (1_000, MAX_PARTITIONS as i32)] {
+        let sessions = FetchSessions::new(max_sessions, Random::from_seed(1));
+        let full_fetch = request(0, 0, &(0..size).collect::<Vec<_>>(), &[]);
+        let fill = |user: &str| {
+            let create = || sessions.create(owner(), user.into(), Targets::from_request(&full_fetch), false, false, 0);
+            (0..10).take_while(|_| create() != 0).count()
+        };
+        assert_eq!(["User:alice", "User:bob", "User:alice"].map(fill), [5, 2, 0]);
+    }
 }
