@@ -1,5 +1,7 @@
 //! Creates, renews and expires delegation tokens, with the same validation as Kafka's controller (KIP-48, KIP-373).
 
+use std::collections::BTreeMap;
+
 use chronik_security::Principal;
 
 use super::EntryBuilder;
@@ -15,6 +17,8 @@ const MAX_TOKENS: usize = 20_000;
 /// The maximum combined length of a token's owner, requester and renewers.
 const MAX_PRINCIPAL_BYTES: usize = 4_096;
 const MAX_RENEWERS: usize = 32;
+
+pub(super) type TokensByPrincipal = BTreeMap<String, Vec<String>>;
 
 impl EntryBuilder<'_> {
     pub(super) fn create_delegation_token(
@@ -74,13 +78,30 @@ impl EntryBuilder<'_> {
         Ok(expiry_ms)
     }
 
-    /// Returns the records that remove all delegation tokens owned or requested by `user`. They are written when the
-    /// user is deleted, because the user could no longer expire the tokens.
-    pub(super) fn token_removals_for_user(&self, user: &str) -> Vec<Record> {
-        let user = Principal::user(user).to_string();
-        let tokens = self.image.delegation_tokens().values();
-        tokens
-            .filter(|token| token.owner == user || token.requester == user)
+    /// Returns the IDs of the delegation tokens that each of `users` owns or has requested, by principal. It scans the
+    /// tokens only once.
+    pub(super) fn tokens_of_users(&self, users: &[&str]) -> TokensByPrincipal {
+        let mut found: TokensByPrincipal =
+            users.iter().map(|user| (Principal::user(*user).to_string(), Vec::new())).collect();
+        if found.is_empty() {
+            return found;
+        }
+        for token in self.image.delegation_tokens().values() {
+            let requester = Some(&token.requester).filter(|requester| **requester != token.owner);
+            for principal in requester.into_iter().chain([&token.owner]) {
+                if let Some(ids) = found.get_mut(principal) {
+                    ids.push(token.token_id.clone());
+                }
+            }
+        }
+        found
+    }
+
+    /// Returns the records that remove the remaining delegation tokens of `user`. They are written when the user is
+    /// deleted, because the user could no longer expire the tokens.
+    pub(super) fn token_removals_for_user(&self, user: &str, tokens: &TokensByPrincipal) -> Vec<Record> {
+        let ids = tokens.get(&Principal::user(user).to_string()).into_iter().flatten();
+        ids.filter_map(|id| self.image.delegation_tokens().get(id.as_str()))
             .map(|token| removal_record(token))
             .collect()
     }

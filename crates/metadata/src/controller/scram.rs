@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use chronik_security::scram::{Credential, Hash};
 
 use super::EntryBuilder;
+use super::delegation_tokens::TokensByPrincipal;
 use crate::error::AlterScramError;
 use crate::image::{scram_hash, scram_record};
 use crate::record::{Record, RemoveScramCredential, SaltSecret, ScramCredentialRecord};
@@ -22,12 +23,14 @@ impl EntryBuilder<'_> {
         if request.bootstrap_only && !self.image.salt_secret().is_empty() {
             return request.changes.into_iter().map(|change| (change.user, Ok(()))).collect();
         }
+        let deletions = request.changes.iter().filter(|change| change.credential.is_none());
+        let tokens = self.tokens_of_users(&deletions.map(|change| change.user.as_str()).collect::<Vec<_>>());
         let mut by_user: BTreeMap<String, Vec<ScramChange>> = BTreeMap::new();
         for change in request.changes {
             by_user.entry(change.user.clone()).or_default().push(change);
         }
         let results: BTreeMap<_, _> =
-            by_user.into_iter().map(|(user, changes)| (user, self.alter_user(changes))).collect();
+            by_user.into_iter().map(|(user, changes)| (user, self.alter_user(changes, &tokens))).collect();
         if !self.image.scram_credentials().is_empty() {
             self.init_salt_secret(request.salt_secret);
         }
@@ -42,7 +45,7 @@ impl EntryBuilder<'_> {
         }
     }
 
-    fn alter_user(&mut self, changes: Vec<ScramChange>) -> Result<(), AlterScramError> {
+    fn alter_user(&mut self, changes: Vec<ScramChange>, tokens: &TokensByPrincipal) -> Result<(), AlterScramError> {
         let mut records = Vec::with_capacity(changes.len());
         let mut mechanisms = Vec::with_capacity(changes.len());
         for ScramChange { user, mechanism, credential } in changes {
@@ -70,7 +73,7 @@ impl EntryBuilder<'_> {
                 Hash::ALL.iter().filter(|hash| self.image.scram_credentials().contains_key(&(user.clone(), **hash)));
             let only_removes = records.iter().all(|record| matches!(record, Record::RemoveScramCredential(_)));
             if only_removes && existing.count() == records.len() {
-                let removals = self.token_removals_for_user(user);
+                let removals = self.token_removals_for_user(user, tokens);
                 records.extend(removals);
             }
         }

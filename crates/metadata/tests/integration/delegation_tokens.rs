@@ -64,10 +64,13 @@ fn tokens_are_limited_per_user_and_removed_after_expiry() {
 #[test]
 fn deleting_a_user_removes_their_tokens() {
     let mut controller = controller(1);
-    assert!(create(&mut controller, "a", "User:ann").and(create(&mut controller, "b", "User:bob")).is_ok());
+    for (id, owner) in [("a", "User:ann"), ("b", "User:bob"), ("c", "User:cy"), ("d", "User:cy")] {
+        assert_eq!(create(&mut controller, id, owner), Ok(100));
+    }
     let password = NewCredential { salt: vec![1], stored_key: vec![1; 32], server_key: vec![1; 32], iterations: 4096 };
-    for (credential, remaining) in [(Some(password), &["a", "b"][..]), (None, &["b"])] {
-        let changes = vec![ScramChange { user: "ann".into(), mechanism: 1, credential }];
+    for (credential, remaining) in [(Some(password), &["a", "b", "c", "d"][..]), (None, &["b"])] {
+        let change = |user: &str| ScramChange { user: user.into(), mechanism: 1, credential: credential.clone() };
+        let changes = vec![change("ann"), change("cy")];
         let request = AlterScramCredentials { changes, salt_secret: vec![9], bootstrap_only: false };
         controller.handle(0, Request::AlterScramCredentials(request));
         assert!(controller.pending_image().delegation_tokens().keys().eq(remaining));
