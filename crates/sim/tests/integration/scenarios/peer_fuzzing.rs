@@ -159,6 +159,25 @@ fn cluster_survives_crafted_raft_messages() {
     });
 }
 
+#[test]
+fn cluster_survives_crafted_polls() {
+    fuzz(async |peer, _| {
+        let mut ids: Vec<_> = peer.image().await.quorum().map(|member| member.directory_id.uuid()).collect();
+        ids.extend([Uuid::nil(), Uuid::from_u128(7)]);
+        // A valid Poll request waits for a message, so fewer of them are sent.
+        for _ in 0..MESSAGES / 10 {
+            let rng = &mut peer.values.rng;
+            let (node, mut body) = (rng.below(3) as usize, rng.pick(&ids).as_bytes().to_vec());
+            body.resize(*rng.pick(&[0, 15, 16, 16, 16, 17, 1_000]), 0xff);
+            let is_valid = body.len() == 16;
+            let has_responded = peer.send(node, PeerRequestType::Poll, body.into()).await;
+            assert!(is_valid || !has_responded, "a malformed Poll request should close the connection");
+        }
+        let is_writable = async || Client::new(peer.brokers.connect(0).await).try_create("after", &[]).await == 0;
+        wait_for(&peer.brokers, "the controller accepts a change", async { while !is_writable().await {} }).await;
+    });
+}
+
 /// The wire format of the requests that nodes forward to the controller.
 #[derive(Serialize)]
 enum ForwardedRequest {
