@@ -135,8 +135,8 @@ impl Partitions {
         }
     }
 
-    /// Frees a partition directory that another topic with the same name occupies. The directory is deleted if that
-    /// topic was deleted, and moved aside otherwise.
+    /// Frees a partition directory that another topic with the same name occupies. The directory is queued for
+    /// removal if that topic was deleted, and moved aside otherwise.
     pub(super) fn vacate_directory(
         &self,
         image: &Image,
