@@ -1,8 +1,9 @@
-//! Measures the controller's offset commit throughput with the log in `/dev/shm`, which removes the cost of the disk.
-//! Run it with `cargo run --release -p chronik-quorum --example commits`.
+//! Compares the standalone metadata log writer with a Raft quorum of one voter (decision 0042). Run it with
+//! `cargo run --release --example commits [DIR]`. The default directory is `/dev/shm`, which removes the cost of the
+//! disk.
 //!
-//! The benchmark varies the number of commits in flight. The control plane is a single thread, so its CPU time per
-//! commit gives an upper bound on throughput.
+//! The benchmark measures the time to restart the controller, and its offset commit throughput for different numbers of
+//! commits in flight. The control plane is a single thread, so its CPU time per commit bounds the throughput.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use chronik_env::Env;
 use chronik_env::real::{self, Options};
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::{
-    Activate, CommitOffsets, CreateTopics, NewOffset, NewTopic, RegisterBroker, TopicDefaults,
+    Activate, CommitOffsets, CreateTopics, JoinQuorum, NewOffset, NewTopic, RegisterBroker, TopicDefaults,
 };
 use chronik_metadata::{Request, Response};
 use chronik_protocol::types::TopicId;
@@ -36,44 +37,79 @@ impl Peers for NoPeers {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Writer {
+    Standalone,
+    Raft,
+}
+
 fn main() {
+    let parent = PathBuf::from(std::env::args().nth(1).unwrap_or("/dev/shm".to_owned()));
+    let dir = parent.join(format!("chronik-commits-{}", std::process::id()));
     let (env, tasks) = real::env(&Options::default()).expect("cannot start the runtime threads");
     for in_flight in [1, 16, 256, 2_048] {
-        let dir = PathBuf::from(format!("/dev/shm/chronik-commits-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).expect("cannot create a directory in /dev/shm");
-        let (env, data_dir) = (env.clone(), dir.clone());
-        let (seconds, control_us) =
-            tasks.run(async move { measure(&env, data_dir, in_flight).await }).expect("the benchmark panicked");
-        std::fs::remove_dir_all(&dir).expect("cannot remove the data directory");
-        let commits = commit_count(in_flight) as f64;
-        println!(
-            "{in_flight:>5} in flight  {:>9.0} commits/s  control plane {:>6.2} us/commit",
-            commits / seconds,
-            control_us / commits
-        );
+        for writer in [Writer::Standalone, Writer::Raft] {
+            std::fs::create_dir_all(&dir).expect("cannot create the data directory");
+            let (env, data_dir) = (env.clone(), dir.clone());
+            let benchmark =
+                async move { (restart_ms(&env, &data_dir, writer).await, measure(&env, &data_dir, in_flight).await) };
+            let (restart_ms, (seconds, control_us)) = tasks.run(benchmark).expect("the benchmark panicked");
+            std::fs::remove_dir_all(&dir).expect("cannot remove the data directory");
+            let commits = commit_count(in_flight) as f64;
+            println!(
+                "{in_flight:>5} in flight {:>9.0} commits/s, control plane {:>6.2} us/commit, restart {restart_ms:.2} \
+                 ms, {writer:?}",
+                commits / seconds,
+                control_us / commits
+            );
+        }
     }
     tasks.shutdown();
 }
 
 fn commit_count(in_flight: usize) -> usize {
-    if in_flight == 1 { COMMITS / 10 } else { COMMITS }
+    COMMITS.min(in_flight * 5_000)
 }
 
-/// Runs the benchmark and returns the elapsed time in seconds and the control plane's CPU time in microseconds.
-async fn measure(env: &Env, dir: PathBuf, in_flight: usize) -> (f64, f64) {
-    let log = OpenedLog::open(env, dir, LocalOptions::new(LastShutdown::Unclean))
-        .await
-        .expect("cannot open the metadata log");
-    let log = log.run_standalone(1, Arc::new(NoPeers));
-    let activate = Activate {
-        node_id: 1,
-        cluster_id: "c".to_owned(),
-        incarnation_id: uuid::Uuid::from_u128(5),
-        ..Activate::default()
+/// Starts the controller with the writer that the log in `dir` requires.
+async fn start(env: &Env, dir: &Path) -> ControllerHandle {
+    let options = LocalOptions::new(LastShutdown::Unclean);
+    let opened = OpenedLog::open(env, dir.to_owned(), options).await.expect("cannot open the metadata log");
+    let member_id = opened.image().quorum().next().map(|member| member.member_id);
+    let log = match member_id {
+        Some(id) => opened.run(id, Vec::new(), Arc::new(NoPeers)).await.expect("cannot start Raft"),
+        None => opened.run_standalone(1, Arc::new(NoPeers)),
     };
-    let controller = chronik_quorum::start(env, log, activate, ControllerOptions::default(), None)
-        .await
-        .expect("cannot start the controller");
+    let activate =
+        Activate { node_id: 1, cluster_id: "c".to_owned(), incarnation_id: Uuid::from_u128(5), ..Activate::default() };
+    let started = chronik_quorum::start(env, log, activate, ControllerOptions::default(), None).await;
+    started.expect("cannot start the controller")
+}
+
+/// Creates a log for `writer`, and returns the median time in milliseconds that the controller takes to start on it.
+async fn restart_ms(env: &Env, dir: &Path, writer: Writer) -> f64 {
+    let controller = start(env, dir).await;
+    if writer == Writer::Raft {
+        // The first request to join only makes this node the single voter.
+        let (node_id, directory_id, host) = (2, Uuid::from_u128(2), String::new());
+        let join = JoinQuorum { node_id, directory_id, host, port: 0, has_log: false, is_empty: true };
+        wait(Some(controller.queue(Request::JoinQuorum(join)))).await;
+    }
+    controller.shutdown().await;
+    let mut times = Vec::new();
+    for _ in 0..21 {
+        let started_at = Instant::now();
+        let controller = start(env, dir).await;
+        times.push(started_at.elapsed());
+        controller.shutdown().await;
+    }
+    times.sort_unstable();
+    times[times.len() / 2].as_secs_f64() * 1_000.0
+}
+
+/// Commits offsets and returns the elapsed time in seconds and the control plane's CPU time in microseconds.
+async fn measure(env: &Env, dir: &Path, in_flight: usize) -> (f64, f64) {
+    let controller = start(env, dir).await;
     let topic_id = prepare(&controller).await;
     let (sender, done) = tokio::sync::oneshot::channel();
     let handle = controller.clone();
@@ -148,10 +184,10 @@ fn commit(topic_id: TopicId, number: usize) -> Request {
     Request::CommitOffsets(CommitOffsets { group_id, topics: vec![(topic_id, offsets)], retention_ms: None })
 }
 
-/// Waits for the response to an offset commit.
+/// Waits for the response to a request.
 async fn wait(response: Option<impl Future<Output = Result<Response, SubmitError>>>) {
     if let Some(response) = response {
-        response.await.expect("the commit succeeds");
+        response.await.expect("the controller responds");
     }
 }
 

@@ -38,6 +38,7 @@ mod controller;
 pub mod log;
 pub mod membership;
 mod metrics;
+mod msgpack;
 
 pub use controller::{ControllerHandle, ControllerOptions, Forward, Lane, MemberState, SubmitError, run_controller};
 pub use log::local::{LocalLog, LocalOptions, OpenError, OpenedLog};

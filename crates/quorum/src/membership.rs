@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::SubmitError;
-use crate::controller::{ForwardedRequest, ForwardedResponse, decode, encode};
+use crate::controller::{ForwardedRequest, ForwardedResponse};
+use crate::msgpack::{decode, encode};
 
 /// The identity and cluster state that a node reports during discovery.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,9 +1,5 @@
 //! Forwards requests, in order, to the active controller on another node.
-//!
-//! Requests and responses are encoded as MessagePack with field names, so that nodes running adjacent versions are
-//! compatible.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::handle::{ControllerHandle, RequestOrigin, SubmitError};
 use crate::log::{LeaderInfo, MetadataLog};
+use crate::msgpack::{decode, encode};
 
 /// The maximum time to wait for the controller's response, and then again for the local metadata image to catch up with
 /// it.
@@ -81,40 +78,6 @@ pub(crate) struct ForwardedResponse<T> {
     offset: Offset,
     #[serde(rename = "outcome")]
     pub result: Result<T, SubmitError>,
-}
-
-pub(crate) fn encode(value: &impl Serialize) -> Bytes {
-    rmp_serde::to_vec_named(value).expect("forwarded types are always serializable").into()
-}
-
-/// Returns the size of `request` when it is forwarded, or `None` if that exceeds `max_bytes`.
-pub(crate) fn encoded_len(request: &Request, max_bytes: usize) -> Option<usize> {
-    /// A writer that discards its input and fails after the given number of bytes.
-    struct Remaining(usize);
-
-    impl io::Write for Remaining {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0 = self.0.checked_sub(bytes.len()).ok_or(io::ErrorKind::WriteZero)?;
-            Ok(bytes.len())
-        }
-
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-
-    let mut remaining = Remaining(max_bytes);
-    rmp_serde::encode::write_named(&mut remaining, request).ok().map(|()| max_bytes - remaining.0)
-}
-
-/// The maximum nesting depth of a message from another node, which prevents stack overflow during decoding. Valid
-/// requests use about a third of it.
-const MAX_DEPTH: usize = 64;
-
-pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, rmp_serde::decode::Error> {
-    let mut decoder = rmp_serde::Deserializer::from_read_ref(bytes);
-    decoder.set_max_depth(MAX_DEPTH);
-    T::deserialize(&mut decoder)
 }
 
 /// Waits for the response to a forwarded request, and then for the local metadata image to reflect it.
@@ -200,34 +163,5 @@ impl ControllerHandle {
                 }))
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use chronik_metadata::request::{CoordinatorWrite, RemoveGroups};
-
-    use super::*;
-
-    fn nested(depth: usize) -> Bytes {
-        let innermost = RemoveGroups { group_ids: vec!["g".to_owned()], only_without_offsets: false };
-        let wrap = |request, _| {
-            let request = Box::new(request);
-            Request::CoordinatorWrite(CoordinatorWrite {
-                broker_id: 1,
-                since_offset: 0,
-                responds_before_commit: false,
-                limits: Default::default(),
-                request,
-            })
-        };
-        let request = (0..depth).fold(Request::RemoveGroups(innermost), wrap);
-        ForwardedRequest::Submit { epoch: Some(1), request }.encode()
-    }
-
-    #[test]
-    fn deeply_nested_request_is_rejected_without_stack_overflow() {
-        assert!(decode::<ForwardedRequest>(&nested(1)).is_ok());
-        assert!(decode::<ForwardedRequest>(&nested(100)).is_err());
     }
 }

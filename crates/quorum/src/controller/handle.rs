@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::forward::{self, Lane};
+use super::forward::Lane;
 use super::inbox::{Queues, Submission};
 use crate::log::{BarrierError, MetadataLog, ProposeError};
 
@@ -268,7 +268,7 @@ impl ControllerHandle {
         if Lane::of(&request) != Lane::Admin {
             return self.queue(request).await;
         }
-        let bytes = forward::encoded_len(&request, MAX_ADMIN_BYTES).filter(|_| !request.has_too_many_changes());
+        let bytes = crate::msgpack::encoded_len(&request, MAX_ADMIN_BYTES).filter(|_| !request.has_too_many_changes());
         let bytes = bytes.ok_or(SubmitError::TooLarge)?.max(MIN_ADMIN_BYTES) as u32;
         let timeout = if request.is_administrative() { CONTROLLER_WAIT_TIMEOUT } else { Duration::ZERO };
         let deadline = Instant::now() + timeout;

@@ -9,6 +9,6 @@ mod task;
 mod term;
 
 pub use forward::{Forward, Lane};
-pub(crate) use forward::{ForwardedRequest, ForwardedResponse, decode, encode};
+pub(crate) use forward::{ForwardedRequest, ForwardedResponse};
 pub use handle::{ControllerHandle, ControllerOptions, MemberState, SubmitError};
 pub use task::run_controller;
