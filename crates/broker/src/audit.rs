@@ -6,7 +6,7 @@
 //! A client can trigger any number of rejections, so they are rate-limited: identical events are logged once per
 //! 10-second window, and no single principal and address can use up a window's budget.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -66,7 +66,7 @@ struct RejectionWindow {
 
 #[derive(Default)]
 struct ActorRejections {
-    logged: BTreeSet<String>,
+    logged: HashSet<String>,
     suppressed: u64,
 }
 

@@ -3,7 +3,7 @@
 //! A budget only does the accounting, logging and counting. Its user decides what the state costs, checks the budget
 //! before the state grows, and returns the error to the client.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use chronik_env::clock::Clock;
@@ -43,13 +43,13 @@ pub(crate) struct Budget {
     clock: Arc<dyn Clock>,
     usage: Mutex<Usage>,
     /// The number of the current log window, and the owners that were logged in it.
-    logged: Mutex<(u64, BTreeSet<Owner>)>,
+    logged: Mutex<(u64, HashSet<Owner>)>,
 }
 
 #[derive(Default)]
 struct Usage {
     /// The bytes that each owner uses. An owner without any is not in the map.
-    by_owner: BTreeMap<Owner, u64>,
+    by_owner: HashMap<Owner, u64>,
     total: u64,
 }
 
@@ -78,7 +78,7 @@ impl Budget {
         self.rejections.inc();
         let (mut logged, window) = (self.logged.lock(), self.clock.monotonic_ms() / LOG_WINDOW_MS);
         if logged.0 != window {
-            *logged = (window, BTreeSet::new());
+            *logged = (window, HashSet::new());
         }
         if logged.1.len() < MAX_LOGGED_OWNERS && logged.1.insert(owner.clone()) {
             warn!(
@@ -162,7 +162,7 @@ impl Drop for Charge {
 pub(crate) struct ExpiringBudget {
     pub(crate) budget: Arc<Budget>,
     /// The start of each period in monotonic milliseconds and the charges from that period, oldest first.
-    periods: Mutex<VecDeque<(u64, BTreeMap<Owner, Charge>)>>,
+    periods: Mutex<VecDeque<(u64, HashMap<Owner, Charge>)>>,
 }
 
 impl ExpiringBudget {
@@ -191,7 +191,7 @@ impl ExpiringBudget {
         self.expire(lifetime_ms);
         let (mut periods, now_ms) = (self.periods.lock(), self.budget.clock.monotonic_ms());
         let current = periods.pop_back_if(|(start_ms, _)| now_ms - *start_ms <= lifetime_ms / Self::PERIODS);
-        let (_, charges) = periods.push_back_mut(current.unwrap_or((now_ms, BTreeMap::new())));
+        let (_, charges) = periods.push_back_mut(current.unwrap_or((now_ms, HashMap::new())));
         let charge = charges.entry(owner.clone()).or_insert_with(|| Charge::new(&self.budget, owner.clone()));
         charge.grow(resource, bytes, limit_bytes)
     }

@@ -276,6 +276,18 @@ pub fn encode_response<R: Encodable>(
     correlation_id: i32,
     response: &R,
 ) -> Result<ResponseFrame, EncodeError> {
+    frame_response(api_key, version, correlation_id, &|frame| {
+        response.encode(frame, version).map_err(|e| e.to_string())
+    })
+}
+
+/// The part of [`encode_response`] that is compiled once instead of for every response type.
+fn frame_response(
+    api_key: i16,
+    version: i16,
+    correlation_id: i32,
+    encode_body: &dyn Fn(&mut ResponseFrame) -> Result<(), String>,
+) -> Result<ResponseFrame, EncodeError> {
     let error = |reason: String| EncodeError { api_key, version, reason };
     let header_version =
         api::response_header_version(api_key, version).ok_or_else(|| error("unsupported API key".into()))?;
@@ -284,7 +296,7 @@ pub fn encode_response<R: Encodable>(
     let mut header = ResponseHeader::default();
     header.correlation_id = correlation_id;
     header.encode(&mut frame, header_version).map_err(|e| error(e.to_string()))?;
-    response.encode(&mut frame, version).map_err(|e| error(e.to_string()))?;
+    encode_body(&mut frame).map_err(error)?;
     let len = frame.remaining() - 4;
     let len =
         i32::try_from(len).map_err(|_| error(format!("response of {len} bytes exceeds the 2 GiB frame limit")))?;

@@ -1,7 +1,7 @@
 //! Per-request authorization: checks a principal's operations against the ACLs, and reports denials and administrative
 //! changes to the audit log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use chronik_config::BrokerConfig;
@@ -34,9 +34,9 @@ pub(crate) struct Access {
     api: &'static str,
     pub(crate) version: i16,
     /// Cached Read decisions by topic name. See [`Access::authorize_read`].
-    readable: Mutex<BTreeMap<String, bool>>,
+    readable: Mutex<HashMap<String, bool>>,
     /// The first denials that this request has audited, so that repeating a resource does not repeat that work.
-    denied: Mutex<BTreeSet<(Operation, ResourceType, String)>>,
+    denied: Mutex<HashSet<(Operation, ResourceType, String)>>,
 }
 
 impl Access {
@@ -277,7 +277,7 @@ impl AuditedChanges {
 impl Drop for AuditedChanges {
     fn drop(&mut self) {
         let (Access { audit, api, .. }, actor) = (&*self.access, self.access.actor());
-        let mut logged = BTreeSet::new();
+        let mut logged = HashSet::new();
         // Duplicates are logged once, so a client cannot flood the audit log by repeating a change within a request.
         for (resource, change) in
             self.requested.iter().filter(|(target, change)| logged.insert((target, change.to_string())))

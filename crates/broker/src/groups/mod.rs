@@ -61,7 +61,7 @@ pub(crate) struct Groups {
     /// Held while a step of an assignment computation runs on a blocking thread.
     assignment_lock: tokio::sync::Mutex<()>,
     /// The locks that let only one step of each owner wait for `assignment_lock`.
-    owner_assignment_locks: Mutex<BTreeMap<Owner, Arc<tokio::sync::Mutex<()>>>>,
+    owner_assignment_locks: Mutex<HashMap<Owner, Arc<tokio::sync::Mutex<()>>>>,
     /// Timers as (deadline in monotonic milliseconds, group ID), earliest first.
     timers: Mutex<BTreeSet<(i64, String)>>,
     /// Wakes the timer task when a new timer is earlier than all existing ones.

@@ -1,6 +1,6 @@
 //! Offset commits, offset deletion and expiration, and group deletion.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use chronik_config::CommitAcks;
@@ -23,7 +23,7 @@ use crate::time_slice::TimeSlice;
 
 /// The partitions that a commit rejected because they were not assigned to the member in the request's epoch, each with
 /// its error code.
-pub(crate) type RejectedPartitions = BTreeMap<(TopicId, PartitionId), ErrorCode>;
+pub(crate) type RejectedPartitions = HashMap<(TopicId, PartitionId), ErrorCode>;
 
 /// The identity of the client that commits offsets.
 #[derive(Clone, Copy)]

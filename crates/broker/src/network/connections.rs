@@ -1,8 +1,8 @@
 //! Connection counting and admission control: enforces the broker, listener and per-IP connection limits and the limits
 //! on unauthenticated connections.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -41,17 +41,17 @@ pub(crate) struct Connections {
 struct ConnectionCounts {
     total: usize,
     unauthenticated: usize,
-    by_ip: BTreeMap<IpAddr, usize>,
-    by_listener: BTreeMap<usize, usize>,
+    by_ip: HashMap<IpAddr, usize>,
+    by_listener: HashMap<usize, usize>,
     /// The number of unauthenticated connections, keyed by (whether the listener is inter-node only, host address).
-    unauthenticated_by_host: BTreeMap<(bool, IpAddr), usize>,
+    unauthenticated_by_host: HashMap<(bool, IpAddr), usize>,
     /// The authentication rate limiters for client listeners (index 0) and inter-node listeners (index 1). They are
     /// separate so that a misbehaving client cannot lock out a node on the same host.
     rate_limiters: [AuthRateLimiter; 2],
 }
 
 /// Decrements the count for `key` and removes the entry when it reaches zero.
-fn decrement<K: Ord>(counts: &mut BTreeMap<K, usize>, key: K) {
+fn decrement<K: Eq + std::hash::Hash>(counts: &mut HashMap<K, usize>, key: K) {
     match counts.entry(key) {
         Entry::Occupied(mut count) if *count.get() > 1 => *count.get_mut() -= 1,
         Entry::Occupied(count) => drop(count.remove()),

@@ -3,7 +3,7 @@
 //! A replica is first closed and queued, under the `opening` lock. The queue is then processed in one batch without
 //! that lock. No log is opened in a queued directory, and a replica stays queued until its removal has succeeded.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::io;
 
 use chronik_env::fs::is_disk_full;
@@ -39,7 +39,7 @@ impl Partitions {
     /// earlier. Blocks the calling thread.
     pub(crate) fn apply_removals(&self, old_image: &Image, new_image: &Image) -> io::Result<()> {
         let deleted = new_image.deleted_since(old_image.offset());
-        let deleted: BTreeSet<_> = deleted.filter(|id| new_image.topic_by_id(*id).is_none()).collect();
+        let deleted: HashSet<_> = deleted.filter(|id| new_image.topic_by_id(*id).is_none()).collect();
         let is_local = |metadata: &chronik_metadata::Partition| metadata.has_replica_on(self.settings.node_id());
         for delta in new_image.changed_partitions(old_image) {
             // A topic that is missing from the image but not recorded as deleted keeps its data.

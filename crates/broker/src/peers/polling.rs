@@ -3,7 +3,7 @@
 //! A member that receives nothing from a leader sends Poll requests to the voters. A voter that has no connection to
 //! that member puts its messages into a mailbox, and returns them in the responses.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -50,7 +50,7 @@ pub(super) struct Polling {
     addresses: Mutex<BTreeSet<HostPort>>,
     /// The directory IDs of the polled nodes. A node with several addresses is polled at only one, because snapshot
     /// chunks must arrive in order.
-    nodes: Mutex<BTreeSet<Uuid>>,
+    nodes: Mutex<HashSet<Uuid>>,
 }
 
 struct Mailbox {

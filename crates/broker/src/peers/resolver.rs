@@ -4,7 +4,7 @@
 //! Lookups run in the background and are never canceled, so a result that arrives too late for one connection attempt
 //! serves the next.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
@@ -37,7 +37,7 @@ const MAX_HOSTS: usize = 10_000;
 /// The remembered IP addresses of other nodes, by host name.
 pub(super) struct Resolver {
     env: Env,
-    hosts: Mutex<BTreeMap<String, Arc<Host>>>,
+    hosts: Mutex<HashMap<String, Arc<Host>>>,
 }
 
 struct Host {

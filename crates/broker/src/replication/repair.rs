@@ -1,7 +1,7 @@
 //! Repairs corrupt or missing records in local logs by fetching them from other in-sync replicas. Repair runs on both
 //! leaders and followers. A range stays corrupt only if no in-sync replica can supply it.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +43,7 @@ pub(crate) struct ReplicaRepairer {
 
 /// Corrupt ranges that have already been logged, keyed by partition, segment and end offset. The start offset is not
 /// part of the key, so the remainder of a partly repaired range is not logged again.
-type LoggedRanges = BTreeSet<(PartitionKey, Offset, Offset)>;
+type LoggedRanges = HashSet<(PartitionKey, Offset, Offset)>;
 
 /// The result of trying to replace a corrupt offset range with the copy from one other replica.
 enum RepairResult {

@@ -54,7 +54,7 @@ use tombstones::Tombstones;
 use topics::Topics;
 
 /// A resource that can have dynamic configs.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ConfigResource {
     /// A topic, by name.
     Topic(String),

@@ -1,6 +1,6 @@
 //! Authorization guards for the group membership, offset and group administration APIs.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use chronik_protocol::error::ErrorCode;
@@ -155,7 +155,7 @@ impl Guarded for OffsetFetchRequest {
 fn guard_groups(mut request: OffsetFetchRequest, access: &Arc<Access>) -> Allowed<OffsetFetchRequest> {
     let denied = take_denied(&mut request.groups, |group| access.authorize_group(Operation::Describe, &group.group_id));
     let denied: Vec<_> = denied.into_iter().map(|group| group.group_id).collect();
-    let mut denied_topics_by_group = BTreeMap::<_, Vec<_>>::new();
+    let mut denied_topics_by_group = HashMap::<_, Vec<_>>::new();
     for group in &mut request.groups {
         let Some(topics) = &mut group.topics else { continue };
         let denied = take_denied_with_errors(topics, |topic| {

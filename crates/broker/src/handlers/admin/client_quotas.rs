@@ -1,6 +1,6 @@
 //! Handlers for DescribeClientQuotas (48) and AlterClientQuotas (49). See KIP-546.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
 
 use chronik_metadata::image::{QuotaEntity, Quotas};
@@ -166,7 +166,7 @@ pub(crate) async fn alter(cx: &Context<'_>, request: AlterClientQuotasRequest) -
     AlterClientQuotasResponse::default().with_entries(entries.collect())
 }
 
-fn entity_types(parts: &[(StrBytes, Option<StrBytes>)]) -> BTreeSet<&StrBytes> {
+fn entity_types(parts: &[(StrBytes, Option<StrBytes>)]) -> HashSet<&StrBytes> {
     parts.iter().map(|(entity_type, _)| entity_type).collect()
 }
 

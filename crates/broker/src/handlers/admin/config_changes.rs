@@ -1,7 +1,7 @@
 //! Logic shared by AlterConfigs and IncrementalAlterConfigs: resolves resources, validates the changes and submits them
 //! to the controller.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use chronik_config::table::find_key;
 use chronik_config::{
@@ -58,9 +58,8 @@ pub(super) async fn alter_resources(
     let image = cx.broker.controller.image();
     let mut results: Vec<Option<Result<(), AlterConfigError>>> = Vec::with_capacity(alterations.len());
     let mut resources = Vec::new();
-    let mut seen = BTreeSet::new();
-    let duplicates: BTreeSet<_> =
-        alterations.iter().map(resource_key).filter(|key| !seen.insert(key.clone())).collect();
+    let mut seen = HashSet::new();
+    let duplicates: HashSet<_> = alterations.iter().map(resource_key).filter(|key| !seen.insert(key.clone())).collect();
     for alteration in alterations {
         if duplicates.contains(&resource_key(&alteration)) {
             results.push(Some(Err(invalid_request("Each resource must appear at most once.".into()))));
@@ -98,7 +97,7 @@ pub(super) async fn alter_resources(
         Ok(entries) => entries
             .into_iter()
             .map(|entry| (entry.resource, entry.result.map_err(|e| (e.code(), e.to_string()))))
-            .collect::<BTreeMap<_, _>>(),
+            .collect::<HashMap<_, _>>(),
         Err(e) => {
             let error = (e.code(), e.to_string());
             submitted.iter().map(|resource| (resource.clone(), Err(error.clone()))).collect()
@@ -131,7 +130,7 @@ fn alter_loggers(
     validate_only: bool,
 ) -> Result<(), AlterConfigError> {
     let operations = alteration.operations.as_ref().map_err(Clone::clone)?;
-    let mut keys = BTreeSet::new();
+    let mut keys = HashSet::new();
     if !operations.iter().all(|(key, _)| keys.insert(key)) {
         return Err(invalid_request("Error due to duplicate config keys".into()));
     }
@@ -146,7 +145,7 @@ fn validate(
 ) -> Result<ResourceChanges, AlterConfigError> {
     let resource = resource(alteration.resource_type, alteration.resource_name)?;
     let operations = alteration.operations?;
-    let mut keys = BTreeSet::new();
+    let mut keys = HashSet::new();
     if let Some((key, _)) = operations.iter().find(|(key, _)| !keys.insert(key.as_str())) {
         return Err(invalid_request(format!("config '{key}' appears more than once in the request")));
     }

@@ -1,7 +1,7 @@
 //! Handler for CreateTopics (19). The controller processes the whole request atomically and returns one result per
 //! topic.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use chronik_config::{Scope, describe_topic, validate_topic_overrides};
 use chronik_metadata::request::{CreateTopicResult, CreateTopics, CreatedTopic, NewTopic};
@@ -48,7 +48,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: CreateTopicsRequest) -> Cr
             Err(message) => results.push(error_result(&topic.name, ErrorCode::InvalidConfig, message)),
         }
     }
-    let configs: BTreeMap<_, _> = topics.iter().map(|t| (t.name.clone(), t.configs.clone())).collect();
+    let configs: HashMap<_, _> = topics.iter().map(|t| (t.name.clone(), t.configs.clone())).collect();
     let request = CreateTopics { topics, validate_only: request.validate_only, defaults };
     match cx.broker.controller.create_topics(request).await {
         Ok(created) => results.extend(created.into_iter().map(|r| topic_result(cx, r, &configs))),
@@ -105,7 +105,7 @@ fn error_result(name: &str, error: ErrorCode, message: String) -> CreatableTopic
 fn topic_result(
     cx: &Context<'_>,
     result: CreateTopicResult,
-    configs: &BTreeMap<String, Vec<(String, String)>>,
+    configs: &HashMap<String, Vec<(String, String)>>,
 ) -> CreatableTopicResult {
     let CreatedTopic { topic_id, num_partitions, replication_factor } = match result.result {
         Ok(created) => created,

@@ -1,7 +1,7 @@
 //! Handlers for CreateDelegationToken (38), RenewDelegationToken (39), ExpireDelegationToken (40) and
 //! DescribeDelegationToken (41). See KIP-48 and KIP-373.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 
 use chronik_config::DelegationTokenConfig;
 use chronik_env::task::blocking;
@@ -130,7 +130,7 @@ pub(crate) fn describe(cx: &Context<'_>, request: DescribeDelegationTokenRequest
         Ok(config) => config,
         Err(error) => return DescribeDelegationTokenResponse::default().with_error_code(error.code()),
     };
-    let requested: Option<BTreeSet<String>> = request.owners.map(|owners| {
+    let requested: Option<HashSet<String>> = request.owners.map(|owners| {
         owners.iter().map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name)).collect()
     });
     let image = cx.broker.controller.image();

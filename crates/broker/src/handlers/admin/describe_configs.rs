@@ -1,7 +1,7 @@
 //! Handler for DescribeConfigs (32). Describes the configs of a topic, this broker, a group or a client metrics
 //! subscription, with their source, synonyms, type and documentation. Also reports this broker's log levels.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 
 use chronik_config::{
     DescribedConfig, describe_broker, describe_client_metrics, describe_cluster_defaults, describe_group,
@@ -29,7 +29,7 @@ use crate::wire::resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, T
 const MAX_IMPLICIT_RESOURCES: usize = 10_000;
 
 pub(crate) fn handle(cx: &Context<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let (mut seen, mut implicit_resources) = (BTreeSet::new(), 0);
+    let (mut seen, mut implicit_resources) = (HashSet::new(), 0);
     // Duplicate resources are described only once, so that a small request cannot produce a huge response.
     let resources = request.resources.iter().filter(|r| seen.insert((r.resource_type, &r.resource_name)));
     let results = resources.map(|resource| {
@@ -41,7 +41,7 @@ pub(crate) fn handle(cx: &Context<'_>, request: DescribeConfigsRequest) -> Descr
             let message = "too many groups or client metrics subscriptions in one request";
             return result.with_error_code(ErrorCode::PolicyViolation.code()).with_error_message(Some(text(message)));
         }
-        let keys: BTreeSet<&str> = resource.configuration_keys.iter().flatten().map(|key| key.as_str()).collect();
+        let keys: HashSet<&str> = resource.configuration_keys.iter().flatten().map(|key| key.as_str()).collect();
         // As in Kafka, an empty key list requests all keys.
         let is_requested = |name: &str| keys.is_empty() || keys.contains(name);
         if resource.resource_type == BROKER_LOGGER {

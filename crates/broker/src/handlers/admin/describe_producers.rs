@@ -1,6 +1,6 @@
 //! Handler for DescribeProducers (61, KIP-664), which reports the idempotent producer state of partitions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{HashMap, HashSet};
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
@@ -11,7 +11,7 @@ use crate::partitions::Partitions;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: DescribeProducersRequest) -> DescribeProducersResponse {
     let image = cx.broker.controller.image();
-    let mut seen = BTreeMap::<_, BTreeSet<_>>::new();
+    let mut seen = HashMap::<_, HashSet<_>>::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for requested in request.topics {
         let topic = image.topic(&requested.name);

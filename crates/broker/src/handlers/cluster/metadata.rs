@@ -1,7 +1,7 @@
 //! Handler for Metadata (3), which reports brokers, topics, partitions and leaders, and auto-creates requested topics
 //! if that is allowed.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 
 use chronik_metadata::{Image, Partition, Topic};
 use chronik_protocol::Uuid;
@@ -79,7 +79,7 @@ async fn describe_requested_topics(
         Some(name) if !(name.is_empty() && cx.version() >= 12 && !topic.topic_id.is_nil()) => (Some(name), Uuid::nil()),
         _ => (None, topic.topic_id),
     });
-    let (mut seen, mut responses) = (BTreeSet::new(), Vec::new());
+    let (mut seen, mut responses) = (HashSet::new(), Vec::new());
     let mut creator = (may_create && cx.broker.settings.config().auto_create_topics_enable).then(AutoCreator::default);
     // As in Kafka, a topic that is requested more than once is described only once.
     for (name, id) in named.filter(|topic| seen.insert(*topic)) {

@@ -4,7 +4,7 @@
 //! A fetch waits until `min_bytes` are available or `max_wait_ms` has passed. It does not poll: partitions notify the
 //! waiting fetch, which rereads only those that changed.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -280,7 +280,7 @@ fn session_owner(cx: &Context<'_>) -> SessionOwner {
 /// Resolves topic IDs to names (Fetch v13+, KIP-516). Unknown IDs get an empty name. Repeated IDs share one allocation
 /// of the name.
 fn resolve_topic_names(image: &Image, request: &mut FetchRequest) {
-    let mut names = BTreeMap::new();
+    let mut names = HashMap::new();
     for topic in &mut request.topics {
         let find =
             || topics::find_by_id(image, topic.topic_id).map(|found| wire_name(found.name())).unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Handler for ListOffsets (2), which returns the earliest offset, the latest offset, or the offset of the first record
 //! at or after a timestamp. Timestamp lookups are exact to the record.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use chronik_env::task::{Pool, blocking_on};
 use chronik_metadata::Image;
@@ -30,7 +30,7 @@ const EARLIEST_PENDING_UPLOAD: i64 = -6;
 pub(crate) async fn handle(cx: &Context<'_>, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let image = cx.broker.controller.image();
     // Count the occurrences of each partition to detect duplicates.
-    let mut counts = BTreeMap::<&str, BTreeMap<i32, u32>>::new();
+    let mut counts = HashMap::<&str, HashMap<i32, u32>>::new();
     for topic in &request.topics {
         let topic_counts = counts.entry(&topic.name).or_default();
         for partition in &topic.partitions {

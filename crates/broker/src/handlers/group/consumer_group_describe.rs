@@ -1,7 +1,7 @@
 //! Handler for ConsumerGroupDescribe (69, KIP-848), which reports consumer groups with each member's current and target
 //! assignment.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 
 use chronik_coordinator::{Assignment, ConsumerMemberSummary, ConsumerSummary};
 use chronik_metadata::Image;
@@ -32,7 +32,7 @@ pub(crate) fn handle(cx: &Context<'_>, request: ConsumerGroupDescribeRequest) ->
     }
     let image = cx.broker.controller.image();
     let operations = operations::on_group(request.include_authorized_operations);
-    let mut seen = BTreeSet::new();
+    let mut seen = HashSet::new();
     // Duplicate group IDs are described only once, so that a small request cannot produce a huge response.
     let distinct_ids = request.group_ids.into_iter().filter(|group_id| seen.insert(group_id.clone()));
     let groups = distinct_ids.map(|group_id| {

@@ -1,6 +1,6 @@
 //! Handler for DescribeGroups (15), which describes classic groups.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
@@ -16,7 +16,7 @@ const FIRST_WITH_NOT_FOUND: i16 = 6;
 
 pub(crate) fn handle(cx: &Context<'_>, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
     let operations = operations::on_group(request.include_authorized_operations);
-    let mut seen = BTreeSet::new();
+    let mut seen = HashSet::new();
     // Duplicate group IDs are described only once, so that a small request cannot produce a huge response.
     let distinct_ids = request.groups.into_iter().filter(|group_id| seen.insert(group_id.clone()));
     let groups = distinct_ids.map(|group_id| {

@@ -1,6 +1,6 @@
 //! Handler for ListGroups (16), with optional filters by group state (KIP-518) and group type (KIP-848).
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 
 use chronik_protocol::StrBytes;
 use chronik_protocol::messages::list_groups_response::ListedGroup;
@@ -10,10 +10,10 @@ use super::Context;
 use crate::handlers::text;
 
 pub(crate) fn handle(cx: &Context<'_>, request: ListGroupsRequest) -> ListGroupsResponse {
-    let to_set = |filter: &[StrBytes]| BTreeSet::from_iter(filter.iter().map(|entry| entry.to_ascii_lowercase()));
+    let to_set = |filter: &[StrBytes]| HashSet::from_iter(filter.iter().map(|entry| entry.to_ascii_lowercase()));
     let (types, states) = (to_set(&request.types_filter), to_set(&request.states_filter));
     let matches_filter =
-        |filter: &BTreeSet<String>, value: &str| filter.is_empty() || filter.contains(&value.to_ascii_lowercase());
+        |filter: &HashSet<String>, value: &str| filter.is_empty() || filter.contains(&value.to_ascii_lowercase());
     let mut groups = Vec::new();
     for group_id in cx.broker.groups.ids() {
         let Some(listed) = cx.broker.groups.listing(&group_id) else { continue };

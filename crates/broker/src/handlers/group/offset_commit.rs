@@ -1,6 +1,6 @@
 //! Handler for OffsetCommit (8). By default, it responds after the offsets are durable (`offset.commit.acks`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use chronik_metadata::request::{CommitOffsets, NewOffset};
 use chronik_protocol::error::ErrorCode;
@@ -61,7 +61,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: OffsetCommitRequest) -> Of
     };
     let (group_error, rejected) = match cx.broker.groups.commit(&cx.owner(), committer, commit).await {
         Ok(rejected) => (ErrorCode::None, rejected),
-        Err(error) => (error, BTreeMap::new()),
+        Err(error) => (error, HashMap::new()),
     };
     let topics = topics.into_iter().map(|(name, topic_id, errors)| {
         let error_for = |index| rejected.get(&(topic_id, index)).copied().unwrap_or(group_error);

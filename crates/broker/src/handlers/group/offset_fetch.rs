@@ -1,7 +1,7 @@
 //! Handler for OffsetFetch (9), which returns the committed offsets of one group or, from v8, several groups. A
 //! partition without a committed offset is reported as -1.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{HashMap, HashSet};
 
 use chronik_metadata::Image;
 use chronik_metadata::image::{CommittedOffset, Group};
@@ -36,7 +36,7 @@ type FetchedOffset<'a> = (i32, Option<&'a CommittedOffset>);
 pub(crate) fn handle(cx: &Context<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
     let image = cx.broker.controller.image();
     if cx.version() >= FIRST_BATCHED {
-        let mut seen = BTreeSet::new();
+        let mut seen = HashSet::new();
         // Duplicate groups and partitions are reported only once, so that a small request cannot produce a huge
         // response.
         let distinct_groups = request.groups.into_iter().filter(|requested| seen.insert(requested.group_id.clone()));
@@ -114,7 +114,7 @@ fn find<'a>(
     group: Option<&'a Group>,
     requested: Option<impl Iterator<Item = (RequestedTopic, Vec<i32>)>>,
 ) -> Vec<(RequestedTopic, Vec<FetchedOffset<'a>>)> {
-    let mut seen = BTreeMap::<_, BTreeSet<_>>::new();
+    let mut seen = HashMap::<_, HashSet<_>>::new();
     match requested {
         Some(requested) => requested
             .map(|(topic, indexes)| {

@@ -1,7 +1,7 @@
 //! Per-IP rate limit on connections that close without authenticating: 100 per second, with a burst of 1,000. It slows
 //! password guessing and handshake floods. On Kafka listeners, connections that authenticate are not counted.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::net::IpAddr;
 
 use tokio::time::{Duration, Instant};
@@ -19,7 +19,7 @@ const MAX_TRACKED_ADDRESSES: usize = 65_536;
 /// A per-IP leaky-bucket rate limiter for connections that close without authenticating. It stores, for each address,
 /// the time at which its bucket will be empty.
 #[derive(Default)]
-pub(crate) struct AuthRateLimiter(BTreeMap<IpAddr, Instant>);
+pub(crate) struct AuthRateLimiter(HashMap<IpAddr, Instant>);
 
 impl AuthRateLimiter {
     pub(crate) fn charge(&mut self, ip: IpAddr) {
