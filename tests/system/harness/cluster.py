@@ -15,6 +15,7 @@ from typing import Any, Self
 
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
+from kafka.protocol.metadata import FindCoordinatorRequest
 
 from system.harness import wire
 from system.harness.disks import Disk, Ext4Disk
@@ -106,12 +107,15 @@ class Node(Process, Endpoint):
             self.bootstrap = cluster.new_address()
             # A secured node needs separate listeners for clients and for the other nodes.
             self.peer_address = cluster.new_address() if self.secure else self.bootstrap
+        self.launcher: list[str] = []
+        """A command that runs the broker, such as `prlimit` and its options."""
         self.startup_s: list[float] = []
         """The seconds from process start to readiness, for each call of `start`."""
 
     def command(self) -> Sequence[object]:
         command = [self.binary, "start", "--data-dir", self.data, "--http", self.http, *self.listener_arguments()]
-        return command + [word for key, value in self.settings.items() for word in ("--set", f"{key}={value}")]
+        settings = [word for key, value in self.settings.items() for word in ("--set", f"{key}={value}")]
+        return [*self.launcher, *command, *settings]
 
     def listener_arguments(self) -> list[object]:
         if len(self.cluster.nodes) == 1 and not self.secure and not self.cluster.bridge:
@@ -172,6 +176,15 @@ class Node(Process, Endpoint):
 
     def request(self, request: Any, timeout_s: float = wire.REQUEST_TIMEOUT_S) -> Any:
         return wire.decode(request, self.raw_request(request, timeout_s))
+
+    def coordinated_group(self) -> str:
+        """Returns the ID of a group that this node coordinates."""
+        request = FindCoordinatorRequest[4](key_type=0, coordinator_keys=[f"group-{number}" for number in range(100)])
+
+        def find() -> str | None:
+            return next((each.key for each in self.request(request).coordinators if each.node_id == self.number), None)
+
+        return self.cluster.wait_until(f"{self.name} coordinates a group", find)
 
     def suspend(self) -> None:
         """Sends SIGSTOP and waits until all of the node's threads have stopped."""
@@ -297,6 +310,10 @@ class Cluster(Endpoint):
 
     def others(self, *without: Node) -> list[Node]:
         return [node for node in self if node not in without]
+
+    def controller(self) -> Node:
+        quorum = self[1].request(wire.describe_quorum_request("__cluster_metadata"), TIMEOUT_S)
+        return self[quorum.topics[0].partitions[0].leader_id]
 
     def create_node(self, number: int) -> Node:
         return ApacheNode(self, number) if self.apache else Node(self, number)

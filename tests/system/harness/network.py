@@ -21,6 +21,7 @@ PORTS = range(12_000, 32_000)
 CLONE_NEWNET = 0x40000000
 LIBC = ctypes.CDLL(None, use_errno=True)
 CLIENT_IP = "10.0.0.254"
+UNUSED_IP = "10.0.0.253"
 BLACKHOLE_MAC = "02:00:00:00:00:00"
 """An unused MAC address. Frames sent to it are dropped without any error for the sender."""
 
@@ -87,6 +88,7 @@ class Bridge:
         self.node_ids = list(node_ids)
         self.namespaces: dict[int, int] = {}
         self.cuts: set[tuple[int, str]] = set()
+        """The namespace and the `ip` command that undo each cut."""
 
     def __enter__(self) -> Self:
         if sys.platform != "linux":
@@ -116,7 +118,10 @@ class Bridge:
             ip("link set lo up", *(f"address add 10.0.{net}.{node}/24 dev eth0" for net in (0, 1)), "link set eth0 up")
 
     def cut(self, sender: int, receiver: int) -> None:
-        """Drops all traffic from node `sender` to node `receiver`."""
+        """Drops all traffic from node `sender` to the peer listener of node `receiver`.
+
+        Without TLS, replica fetchers use the client listener, so they are not affected.
+        """
         self.blackhole(self.namespaces[sender], f"10.0.1.{receiver} dev eth0")
 
     def cut_clients(self, node: int) -> None:
@@ -124,13 +129,26 @@ class Bridge:
         self.blackhole(self.namespaces[node], f"{CLIENT_IP} dev eth0")
         self.blackhole(self.client_namespace, f"10.0.0.{node} dev bridge")
 
+    def cut_connections(self, sender: int, receiver: int) -> None:
+        """Drops the connections that node `sender` opens to node `receiver`. Those that `receiver` opens still work."""
+        namespace = self.namespaces[sender]
+        self.blackhole(namespace, f"{UNUSED_IP} dev eth0")
+        with inside(namespace):
+            ip(f"route replace default via {UNUSED_IP} table 1")
+            for net in (0, 1):
+                rule = f"to 10.0.{net}.{receiver} ipproto tcp dport 9092-9093 table 1"
+                ip(f"rule add {rule}")
+                self.cuts.add((namespace, f"rule delete {rule}"))
+
     def blackhole(self, namespace: int, neighbor: str) -> None:
         with inside(namespace):
             ip(f"neighbor replace {neighbor} lladdr {BLACKHOLE_MAC} nud permanent")
-        self.cuts.add((namespace, neighbor))
+        self.cuts.add((namespace, f"neighbor delete {neighbor}"))
 
-    def heal(self) -> None:
-        while self.cuts:
-            namespace, neighbor = self.cuts.pop()
-            with inside(namespace):
-                ip(f"neighbor delete {neighbor}")
+    def heal(self, *senders: int) -> None:
+        """Undoes the cuts of the traffic that the nodes `senders` send, or all cuts."""
+        for namespace, undo in list(self.cuts):
+            if not senders or namespace in (self.namespaces[sender] for sender in senders):
+                with inside(namespace):
+                    ip(undo)
+                self.cuts.remove((namespace, undo))

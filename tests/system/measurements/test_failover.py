@@ -11,22 +11,18 @@ import os
 import signal
 import time
 from collections import defaultdict
-from concurrent.futures import ThreadPoolExecutor
 from statistics import median
 
 import pytest
-from kafka.protocol.producer import ProduceRequest
-from kafka.record import MemoryRecordsBuilder
 
-from system.harness import wire
 from system.harness.cluster import Cluster, Node
-from system.harness.process import JAVA_TIMEOUT_S, java_command
+from system.harness.process import java_command
+from system.harness.produce import try_produce, wait_for_acks
 from system.measurements.leaders import LedBy, wait_for_preferred_leaders
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(0)]
 
 PARTITIONS_PER_TOPIC = 100
-RETRY_INTERVAL_S = 0.02
 
 
 def test_failover_time(start_cluster, programs, option):
@@ -40,8 +36,7 @@ def test_failover_time(start_cluster, programs, option):
     cases = list(itertools.product(("killed", "paused"), ("the controller", "another node")))
     for fault, victim in cases * option("rounds", 3):
         led_by = wait_for_preferred_leaders(cluster, tps, leaders_accept_records)
-        quorum = cluster[1].request(wire.describe_quorum_request("__cluster_metadata"), JAVA_TIMEOUT_S)
-        controller = cluster[quorum.topics[0].partitions[0].leader_id]
+        controller = cluster.controller()
         node = controller if victim == "the controller" else cluster.others(controller)[0]
         times[fault].append(measure_failover(cluster, node, fault, led_by[node]))
         print(f"{victim} is {fault}: {format_latencies(times[fault][-1])}")
@@ -68,32 +63,3 @@ def measure_failover(cluster: Cluster, node: Node, fault: str, tps: list) -> lis
     node.wait_for_exit() if fault == "killed" else node.resume()
     cluster.start()
     return latencies
-
-
-def wait_for_acks(nodes: list[Node], tps: list) -> float:
-    """Produces until every partition has acknowledged a record. Returns the monotonic time of the last response."""
-    deadline = time.monotonic() + JAVA_TIMEOUT_S
-    while time.monotonic() < deadline:
-        tps, responded_at = try_produce(nodes, tps)
-        if not tps:
-            return responded_at
-        time.sleep(RETRY_INTERVAL_S)
-    raise AssertionError(f"{len(tps)} partitions accepted no record within {JAVA_TIMEOUT_S} s")
-
-
-def try_produce(nodes: list[Node], tps: list) -> tuple[list, float]:
-    """Sends every node one record per partition. Returns the partitions that none accepted, and the response time."""
-    batch = MemoryRecordsBuilder(magic=2, compression_type=0, batch_size=1024)
-    batch.append(timestamp=None, key=None, value=b"x" * 100)
-    batch.close()
-    data, records, by_topic = ProduceRequest.TopicProduceData, bytes(batch.buffer()), defaultdict(list)
-    for topic, index in tps:
-        by_topic[topic].append(data.PartitionProduceData(index=index, records=records))
-    topics = [data(name=name, partition_data=partitions) for name, partitions in by_topic.items()]
-    request = ProduceRequest[9](transactional_id=None, acks=-1, timeout_ms=30_000, topic_data=topics)
-    with ThreadPoolExecutor() as threads:
-        responses = list(threads.map(lambda node: node.raw_request(request, JAVA_TIMEOUT_S), nodes))
-    responded_at = time.monotonic()
-    results = [topic for response in responses for topic in wire.decode(request, response).responses]
-    accepted = {(topic.name, p.index) for topic in results for p in topic.partition_responses if not p.error_code}
-    return [tp for tp in tps if tp not in accepted], responded_at
