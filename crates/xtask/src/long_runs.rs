@@ -8,6 +8,8 @@ use crate::{fuzz, python, system};
 
 /// The pytest file of `cargo xtask floods`.
 pub const FLOODS: &str = "system/floods/test_floods.py";
+/// The pytest file of `cargo xtask gray-failures`.
+pub const GRAY_FAILURES: &str = "system/measurements/test_gray_failures.py";
 /// The pytest file of `cargo xtask tls-cost`.
 pub const TLS_COST: &str = "system/measurements/test_tls_cost.py";
 /// The pytest file of `cargo xtask auth-timing`.

@@ -55,6 +55,8 @@ enum Task {
     Floods(Arguments),
     /// Send the largest requests of every API to a large cluster, and check a well-behaved client's latency
     WorstCaseRequests,
+    /// Measure how stalled disks, slow disks and mass topic deletions affect the clients of a three-node cluster
+    GrayFailures(Arguments),
     /// Compare the CPU time and throughput of large produce and fetch requests with and without TLS
     TlsCost(Arguments),
     /// Compare how long authentication takes to fail for an unknown user and for a wrong password
@@ -90,6 +92,7 @@ fn main() -> ExitCode {
         Task::Apps(Arguments { args }) => long_runs::apps(&args),
         Task::Floods(Arguments { args }) => long_runs::measure(long_runs::FLOODS, &args),
         Task::WorstCaseRequests => long_runs::worst_case_requests(),
+        Task::GrayFailures(Arguments { args }) => long_runs::measure(long_runs::GRAY_FAILURES, &args),
         Task::TlsCost(Arguments { args }) => long_runs::measure(long_runs::TLS_COST, &args),
         Task::AuthTiming(Arguments { args }) => long_runs::measure(long_runs::AUTH_TIMING, &args),
         Task::Compat(options) => compat::measure(&options),
