@@ -4,7 +4,7 @@
 //! They do not wait for logs that are being opened, because such a log is published only if it matches the latest
 //! image.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_config::TopicConfig;
@@ -79,7 +79,7 @@ impl Partitions {
         // A log that was opened with an image between the two may have a value that was set and then reverted.
         let is_stale = |partition: &&Arc<Partition>| affects_all || partition.opened_at > old_image.offset();
         let open = if new_image.shares_configs(old_image) { Vec::new() } else { self.all_open() };
-        let stale: HashSet<_> = open.iter().filter(is_stale).map(|partition| partition.key.topic_id).collect();
+        let stale: BTreeSet<_> = open.iter().filter(is_stale).map(|partition| partition.key.topic_id).collect();
         let mut topic_ids = stale.clone();
         topic_ids.extend(new_image.reconfigured_topics(old_image));
         let mut reconfigured = Vec::new();
