@@ -1,5 +1,6 @@
 //! The [`MetadataLog`] trait and the guarantees that every implementation provides.
 
+mod context;
 pub mod local;
 mod published;
 pub mod raft;

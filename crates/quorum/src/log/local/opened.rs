@@ -16,8 +16,9 @@ use tokio::sync::mpsc;
 use super::standalone::{QuorumHandoff, StandaloneWriter};
 use super::{DIRECTORY, LocalLog, LocalOptions, LogLocation, MAX_QUEUED_INPUTS, OpenError, RecoveredLog, replay};
 use crate::log::LeaderInfo;
+use crate::log::context::LogContext;
 use crate::log::published::PublishedState;
-use crate::log::raft::{Driver, LogStorage, Membership, Peers, QuorumStateError, disk, quorum_state};
+use crate::log::raft::{Driver, Membership, Peers, QuorumStateError, disk, quorum_state};
 
 /// A metadata log that has been opened and recovered but is not running yet.
 pub struct OpenedLog {
@@ -161,17 +162,16 @@ impl OpenedLog {
         log.assign_epoch(epoch);
         let leader = LeaderInfo { controller: Some(node_id), epoch, is_active_leader: true };
         let published = Arc::new(PublishedState::new(leader, Arc::new(image), log.reader()));
-        let on_disk = LogStorage { location, log: Box::new(log), since_snapshot, snapshot: None };
         let (commands, mut inbox) = mpsc::channel(MAX_QUEUED_INPUTS);
-        let writer =
-            StandaloneWriter::new(env.clone(), on_disk, options.clone(), Arc::clone(&published), node_id, epoch);
-        let (tasks, task_published) = (Arc::clone(&env.tasks), Arc::clone(&published));
+        let (tasks, handle) = (Arc::clone(&env.tasks), LocalLog { published: Arc::clone(&published), commands });
+        let cx = LogContext { env, location, options, published, since_snapshot, snapshot: None };
+        let writer = StandaloneWriter::new(cx, Box::new(log), node_id, epoch);
         tasks.spawn_control(Box::pin(async move {
-            let Some(QuorumHandoff { member_id, on_disk, restored }) = writer.run(&mut inbox).await else { return };
+            let Some(QuorumHandoff { member_id, cx, log, restored }) = writer.run(&mut inbox).await else { return };
             let membership = Membership { member_id, known_members: Vec::new(), peers };
-            Driver::new(env, on_disk, options, membership, task_published, restored).run(inbox).await;
+            Driver::new(cx, log, membership, restored).run(inbox).await;
         }));
-        Arc::new(LocalLog { published, commands })
+        Arc::new(handle)
     }
 
     /// Starts the log as the quorum member `member`. `known_members` lists members that may not appear in the local log
@@ -194,10 +194,10 @@ impl OpenedLog {
         let leader = LeaderInfo { controller: None, epoch: restored.vote.epoch, is_active_leader: false };
         let published = Arc::new(PublishedState::new(leader, Arc::new(image), log.reader()));
         let (commands, inbox) = mpsc::channel(MAX_QUEUED_INPUTS);
-        let on_disk = LogStorage { location, log: Box::new(log), since_snapshot, snapshot: None };
+        let (tasks, handle) = (Arc::clone(&env.tasks), LocalLog { published: Arc::clone(&published), commands });
+        let cx = LogContext { env, location, options, published, since_snapshot, snapshot: None };
         let membership = Membership { member_id: member, known_members, peers };
-        let driver = Driver::new(env.clone(), on_disk, options, membership, Arc::clone(&published), restored);
-        env.tasks.spawn_control(Box::pin(driver.run(inbox)));
-        Ok(Arc::new(LocalLog { published, commands }))
+        tasks.spawn_control(Box::pin(Driver::new(cx, Box::new(log), membership, restored).run(inbox)));
+        Ok(Arc::new(handle))
     }
 }

@@ -11,8 +11,7 @@ use chronik_consensus::{
     Engine, EngineOptions, LogEntry, MemberId, MessageError, OutgoingMessage, Progress, ProposalRejected,
     RestoredState, Snapshot, Vote, WriteBatch,
 };
-use chronik_env::Env;
-use chronik_env::task::Pool;
+use chronik_env::task::{Pool, blocking, blocking_on};
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::{Image, entry, snapshot};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
@@ -23,9 +22,9 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::disk::{self, StoreError};
 use super::fingerprints::Fingerprints;
 use super::{Peers, TICK_MS, elections};
+use crate::log::context::{JobSlot, LogContext, join_job};
 use crate::log::local::snapshots::{self, SnapshotId};
-use crate::log::local::{LocalOptions, LogCommand, LogLocation, Reply, SinceSnapshot};
-use crate::log::published::PublishedState;
+use crate::log::local::{LogCommand, Reply};
 use crate::log::{BarrierError, LeaderInfo, MemberProgress, Proposal, ProposeError, TransferError};
 
 /// The number of heartbeat intervals without a response after which a member that refuses connections is considered
@@ -79,26 +78,13 @@ impl Membership {
     }
 }
 
-/// This node's open metadata log and its snapshot state.
-pub(crate) struct LogStorage {
-    pub location: LogLocation,
-    pub log: Box<Log>,
-    /// The amount of log written since the latest snapshot.
-    pub since_snapshot: SinceSnapshot,
-    /// The result channel of the snapshot being written, if any.
-    pub snapshot: Option<oneshot::Receiver<std::io::Result<SnapshotId>>>,
-}
-
 pub(crate) struct Driver {
-    env: Env,
-    location: LogLocation,
-    options: LocalOptions,
+    cx: LogContext,
     membership: Membership,
-    published: Arc<PublishedState>,
     engine: Engine,
     /// The metadata log, or `None` while a background thread is writing and flushing it.
     log: Option<Box<Log>>,
-    flush_job: Option<oneshot::Receiver<FlushResult>>,
+    flush_job: JobSlot<FlushResult>,
     /// The time in monotonic milliseconds and the Raft tick at which the latest flush started.
     flush_started: (u64, u64),
     /// The tick at which a majority of the voters overtook the running flush of this leader.
@@ -117,26 +103,17 @@ pub(crate) struct Driver {
     last_read: u64,
     /// Read barriers that complete once the metadata image reaches the given offset.
     confirmed_reads: Vec<(Offset, ReadReply)>,
-    /// The amount of log written since the latest snapshot.
-    since_snapshot: SinceSnapshot,
-    snapshot: Option<oneshot::Receiver<std::io::Result<SnapshotId>>>,
     /// A snapshot that is already on disk. The next flush deletes the log segments that it makes redundant.
     pending_cleanup: Option<SnapshotId>,
     retry_cleanup: Option<SnapshotId>,
-    /// The result channel of a snapshot that is being serialized for a lagging follower.
-    encoding: Option<oneshot::Receiver<Snapshot>>,
+    /// A snapshot that is being serialized for a lagging follower.
+    encoding: JobSlot<Snapshot>,
     fingerprints: Fingerprints,
 }
 
 impl Driver {
-    pub fn new(
-        env: Env,
-        LogStorage { location, log, since_snapshot, snapshot }: LogStorage,
-        options: LocalOptions,
-        membership: Membership,
-        published: Arc<PublishedState>,
-        restored: RestoredState,
-    ) -> Self {
+    pub fn new(cx: LogContext, log: Box<Log>, membership: Membership, restored: RestoredState) -> Self {
+        let LogContext { env, options, published, .. } = &cx;
         let engine_options = EngineOptions {
             id: membership.member_id,
             election_ticks: (options.election_timeout_ms / TICK_MS).max(2) as usize,
@@ -155,11 +132,8 @@ impl Driver {
         // arrive.
         let last_read = env.random.next_u64();
         Driver {
-            env,
-            location,
-            options,
+            cx,
             membership,
-            published,
             engine,
             log: Some(log),
             flush_job: None,
@@ -173,8 +147,6 @@ impl Driver {
             reads: BTreeMap::new(),
             last_read,
             confirmed_reads: Vec::new(),
-            since_snapshot,
-            snapshot,
             pending_cleanup: None,
             retry_cleanup: None,
             encoding: None,
@@ -202,7 +174,7 @@ impl Driver {
                     self.catch_panic(Self::on_tick);
                     continue;
                 }
-                written = join_job(&mut self.snapshot), if self.snapshot.is_some() => {
+                written = join_job(&mut self.cx.snapshot), if self.cx.snapshot.is_some() => {
                     self.finish_snapshot(written);
                     continue;
                 }
@@ -253,7 +225,7 @@ impl Driver {
     }
 
     fn is_sole_member(&self) -> bool {
-        self.published.image().quorum().all(|member| member.member_id == self.membership.member_id)
+        self.cx.published.image().quorum().all(|member| member.member_id == self.membership.member_id)
     }
 
     /// Returns whether a ReadIndex request or a log write may need to be retried on a later Raft tick.
@@ -266,7 +238,7 @@ impl Driver {
             LogCommand::Propose { proposal, reply } => self.propose(proposal, reply),
             // The log has failed, so the command is dropped. The closed reply channel tells the caller that this node
             // has no usable leader.
-            _ if self.published.has_failed() => {}
+            _ if self.cx.published.has_failed() => {}
             LogCommand::Receive(message) => match self.engine.receive(&message) {
                 Ok(()) => {}
                 Err(error @ MessageError::LostAcknowledgedEntries) => {
@@ -292,7 +264,7 @@ impl Driver {
     }
 
     fn propose(&mut self, proposal: Proposal, reply: Reply) {
-        if self.published.has_failed() {
+        if self.cx.published.has_failed() {
             let reason = "see this node's earlier log messages for the cause".to_owned();
             return drop(reply.send(Err(ProposeError::Failed { reason }.into())));
         }
@@ -302,7 +274,7 @@ impl Driver {
             Bytes::from(value)
         });
         let values: Vec<_> = values.collect();
-        let limit = self.options.max_batch_bytes as usize / 2;
+        let limit = self.cx.options.max_batch_bytes as usize / 2;
         if let Some(large) = values.iter().find(|value| value.len() > limit) {
             return drop(reply.send(Err(ProposeError::TooLarge { bytes: large.len() }.into())));
         }
@@ -324,20 +296,20 @@ impl Driver {
         if !self.engine.leadership().is_active_leader {
             return Err(TransferError::NotLeader);
         }
-        let image = self.published.image();
+        let image = self.cx.published.image();
         let voter = image.quorum().find(|member| member.node_id == to && member.role == QuorumMember::VOTER);
         self.engine.transfer(voter.ok_or(TransferError::NotAVoter(to))?.member_id);
         Ok(())
     }
 
     fn on_tick(&mut self) {
-        if self.published.has_failed() {
+        if self.cx.published.has_failed() {
             return;
         }
         self.tick += 1;
         self.engine.tick();
         self.resign_if_stalled();
-        let image = self.published.image();
+        let image = self.cx.published.image();
         let is_connection_refused = |id| {
             self.membership.find(&image, id).is_some_and(|member| self.membership.peers.is_connection_refused(member))
         };
@@ -345,13 +317,14 @@ impl Driver {
             member_id: member,
             log_end,
             silent_ms: silent_ticks * TICK_MS,
-            is_down: silent_ticks * TICK_MS >= MISSED_HEARTBEATS_UNTIL_DOWN * self.options.heartbeat_ms
+            is_down: silent_ticks * TICK_MS >= MISSED_HEARTBEATS_UNTIL_DOWN * self.cx.options.heartbeat_ms
                 && is_connection_refused(member),
             caught_up_ms: -1,
         };
-        self.published
-            .set_progress(self.env.clock.wall_ms(), self.engine.progress().into_iter().map(to_member_progress));
-        self.fingerprints.tick(self.tick, &*self.env.tasks, &self.published);
+        self.cx
+            .published
+            .set_progress(self.cx.env.clock.wall_ms(), self.engine.progress().into_iter().map(to_member_progress));
+        self.fingerprints.tick(self.tick, &*self.cx.env.tasks, &self.cx.published);
         // Drops the ReadIndex requests whose callers have stopped waiting. They would otherwise accumulate while the
         // metadata image is not advancing.
         self.reads.retain(|_, read| !read.reply.is_closed());
@@ -394,7 +367,7 @@ impl Driver {
     /// Processes the Raft engine's pending output (messages, writes and commits), and starts any flush or snapshot that
     /// is due.
     fn process_effects(&mut self) {
-        if self.published.has_failed() {
+        if self.cx.published.has_failed() {
             return;
         }
         let effects = self.engine.effects();
@@ -405,8 +378,8 @@ impl Driver {
             self.confirmed_reads.extend(self.reads.remove(&id).map(|read| (offset, read.reply)));
         }
         for cause in effects.elections {
-            let node = |id| self.membership.find(&self.published.image(), id).map(|member| member.node_id);
-            elections::report(cause, &self.published.metrics().elections, node);
+            let node = |id| self.membership.find(&self.cx.published.image(), id).map(|member| member.node_id);
+            elections::report(cause, &self.cx.published.metrics().elections, node);
         }
         let leadership = self.engine.leadership();
         if !leadership.is_active_leader
@@ -421,7 +394,7 @@ impl Driver {
         self.complete_reads();
         self.publish_leader(leadership.leader, leadership.epoch, leadership.is_active_leader);
         self.start_flush();
-        self.maybe_start_snapshot();
+        self.cx.maybe_start_snapshot();
         self.maybe_encode_snapshot();
     }
 
@@ -429,7 +402,7 @@ impl Driver {
         if messages.is_empty() {
             return;
         }
-        let image = self.published.image();
+        let image = self.cx.published.image();
         for message in messages {
             self.membership.peers.send(self.membership.find(&image, message.to), message);
         }
@@ -438,7 +411,7 @@ impl Driver {
     /// Applies committed log entries and publishes the resulting metadata image. For entries that this node proposed
     /// together, it publishes their precomputed image once all of them are committed.
     fn publish(&mut self) {
-        let mut image = self.published.image();
+        let mut image = self.cx.published.image();
         let previous_offset = image.offset();
         while let Some(next) = self.committed.front().map(|entry| entry.offset) {
             match self.pending_proposals.front() {
@@ -449,7 +422,7 @@ impl Driver {
                     }
                     self.committed.drain(..(last - next + 1) as usize);
                     let Some(PendingProposal { proposal, reply }) = self.pending_proposals.pop_front() else { break };
-                    let (tasks, published) = (&*self.env.tasks, &self.published);
+                    let (tasks, published) = (&*self.cx.env.tasks, &self.cx.published);
                     self.fingerprints.on_proposal_committed(
                         &image,
                         proposal.epoch,
@@ -458,7 +431,7 @@ impl Driver {
                         published,
                     );
                     image = proposal.image;
-                    self.published.publish(Arc::clone(&image));
+                    self.cx.published.publish(Arc::clone(&image));
                     let _ = reply.send(Ok(()));
                 }
                 _ => {
@@ -473,26 +446,26 @@ impl Driver {
                         }
                     };
                     Arc::make_mut(&mut image).apply(entry.offset, entry.epoch, &records);
-                    self.fingerprints.on_entry_applied(&image, &*self.env.tasks, &self.published);
+                    self.fingerprints.on_entry_applied(&image, &*self.cx.env.tasks, &self.cx.published);
                 }
             }
         }
-        self.since_snapshot.entries += (image.offset() - previous_offset).max(0) as u64;
-        if !Arc::ptr_eq(&image, &self.published.image()) {
-            self.published.publish(image);
+        self.cx.since_snapshot.entries += (image.offset() - previous_offset).max(0) as u64;
+        if !Arc::ptr_eq(&image, &self.cx.published.image()) {
+            self.cx.published.publish(image);
         }
     }
 
     /// Completes the read barriers whose offset the metadata image has reached.
     fn complete_reads(&mut self) {
-        let offset = self.published.image().offset();
+        let offset = self.cx.published.image().offset();
         for (at, reply) in self.confirmed_reads.extract_if(.., |(at, _)| *at <= offset) {
             let _ = reply.send(Ok(at));
         }
     }
 
     fn publish_leader(&self, leader: Option<MemberId>, epoch: LeaderEpoch, is_active_leader: bool) {
-        let image = self.published.image();
+        let image = self.cx.published.image();
         let controller = leader.and_then(|id| self.membership.find(&image, id)).map(|member| member.node_id);
         // This node is reported as the active leader only after it has applied all committed entries, so that its
         // controller starts with complete metadata. The check ignores entries from this node's own pending proposals.
@@ -501,7 +474,7 @@ impl Driver {
         let is_caught_up =
             self.committed.front().is_none_or(|entry| first_proposed.is_some_and(|first| first <= entry.offset));
         let current = LeaderInfo { controller, epoch, is_active_leader: is_active_leader && is_caught_up };
-        let previous = self.published.set_leader(current);
+        let previous = self.cx.published.set_leader(current);
         if previous.controller != controller {
             match controller {
                 Some(node) => tracing::info!(node, epoch, "the metadata quorum has a leader"),
@@ -517,39 +490,33 @@ impl Driver {
             return;
         }
         let Some(mut log) = self.log.take() else { return };
-        let (sender, flushed) = oneshot::channel();
         let (writes, location, now_ms) =
-            (Vec::from(std::mem::take(&mut self.writes)), self.location.clone(), self.env.clock.wall_ms());
+            (Vec::from(std::mem::take(&mut self.writes)), self.cx.location.clone(), self.cx.env.clock.wall_ms());
         let (pending_cleanup, published) =
-            (self.pending_cleanup.take().or(self.retry_cleanup.take()), Arc::clone(&self.published));
-        self.env.tasks.run_on(
-            Pool::Metadata,
-            Box::new(move || {
-                // Deleting old segments first frees disk space for the writes.
-                let cleanup =
-                    pending_cleanup.map(|id| (id, snapshots::delete_covered_log(&location, &mut log, id, now_ms)));
-                let failed_cleanup =
-                    cleanup.and_then(|(id, cleanup)| cleanup.err().map(|error| (id, error))).map(|(id, error)| {
-                        tracing::warn!(%error,
+            (self.pending_cleanup.take().or(self.retry_cleanup.take()), Arc::clone(&self.cx.published));
+        self.flush_job = Some(Box::pin(blocking_on(&*self.cx.env.tasks, Pool::Metadata, move || {
+            // Deleting old segments first frees disk space for the writes.
+            let mut failed_cleanup = None;
+            if let Some(id) = pending_cleanup
+                && let Err(error) = snapshots::delete_covered_log(&location, &mut log, id, now_ms)
+            {
+                tracing::warn!(%error,
                     "cannot delete the metadata log segments or older snapshots that the latest snapshot covers; \
                      retrying with the next write");
-                        id
-                    });
-                let result = disk::store(&location, &mut log, &writes, now_ms);
-                if let Err(StoreError::OutOfResources { is_full: true }) = result {
-                    published.record_disk_full(&location);
-                }
-                // The receiver is only dropped when the control plane shuts down.
-                let _ = sender.send(FlushResult { log, writes, result, failed_cleanup });
-            }),
-        );
-        self.flush_job = Some(flushed);
-        let started_ms = self.published.metrics().flushes.start(self.env.clock.monotonic_ms());
+                failed_cleanup = Some(id);
+            }
+            let result = disk::store(&location, &mut log, &writes, now_ms);
+            if let Err(StoreError::OutOfResources { is_full: true }) = result {
+                published.record_disk_full(&location);
+            }
+            FlushResult { log, writes, result, failed_cleanup }
+        })));
+        let started_ms = self.cx.published.metrics().flushes.start(self.cx.env.clock.monotonic_ms());
         (self.flush_started, self.overtaken_at) = ((started_ms, self.tick), None);
     }
 
     fn on_flush_complete(&mut self, flushed: Option<FlushResult>) {
-        self.published.metrics().flushes.finish(self.flush_started.0, self.env.clock.monotonic_ms());
+        self.cx.published.metrics().flushes.finish(self.flush_started.0, self.cx.env.clock.monotonic_ms());
         let Some(FlushResult { log, writes, result, failed_cleanup }) = flushed else {
             return self.fail("the flush thread panicked or was shut down");
         };
@@ -561,14 +528,14 @@ impl Driver {
                 for write in writes {
                     if let Some(snapshot) = &write.snapshot {
                         match snapshot::decode(&snapshot.bytes) {
-                            Ok(image) => self.published.publish(Arc::new(image)),
+                            Ok(image) => self.cx.published.publish(Arc::new(image)),
                             Err(error) => {
                                 return self
                                     .fail(&format!("cannot decode the snapshot received from the leader: {error}"));
                             }
                         }
                     }
-                    self.since_snapshot.bytes +=
+                    self.cx.since_snapshot.bytes +=
                         write.entries.iter().map(|entry| entry.value.len() as u64).sum::<u64>();
                     self.engine.on_write_durable(&write);
                     self.send(write.send_after_flush);
@@ -590,31 +557,13 @@ impl Driver {
     /// Marks the log as failed. This node stops participating in the quorum because its copy of the log can no longer
     /// be trusted.
     fn fail(&mut self, reason: &str) {
-        tracing::error!(dir = %self.location.dir.display(), %reason, "the metadata log has failed; this node has stopped participating in the metadata quorum");
-        self.published.fail();
+        tracing::error!(dir = %self.cx.location.dir.display(), %reason, "the metadata log has failed; this node has stopped participating in the metadata quorum");
+        self.cx.published.fail();
         for PendingProposal { reply, .. } in self.pending_proposals.drain(..) {
             let _ = reply.send(Err(ProposeError::OutcomeUnknown.into()));
         }
         self.reads.clear();
         self.confirmed_reads.clear();
-    }
-
-    fn maybe_start_snapshot(&mut self) {
-        let LocalOptions { snapshot_entries, snapshot_bytes, .. } = self.options;
-        let is_due = self.since_snapshot.entries >= snapshot_entries || self.since_snapshot.bytes >= snapshot_bytes;
-        if !is_due || self.snapshot.is_some() {
-            return;
-        }
-        self.since_snapshot = SinceSnapshot::default();
-        let (sender, written) = oneshot::channel();
-        let (location, image) = (self.location.clone(), self.published.image());
-        self.env.tasks.run_on(
-            Pool::Background,
-            Box::new(move || {
-                let _ = sender.send(snapshots::write(&location, &image));
-            }),
-        );
-        self.snapshot = Some(written);
     }
 
     fn finish_snapshot(&mut self, written: Option<std::io::Result<SnapshotId>>) {
@@ -631,14 +580,11 @@ impl Driver {
         if !self.engine.needs_snapshot() || self.encoding.is_some() {
             return;
         }
-        let (sender, encoded) = oneshot::channel();
-        let image: Arc<Image> = self.published.image();
-        self.env.tasks.run_blocking(Box::new(move || {
-            let members = disk::members(&image);
-            let bytes = snapshot::encode(&image).into();
-            let _ = sender.send(Snapshot { offset: image.offset(), epoch: image.epoch(), members, bytes });
-        }));
-        self.encoding = Some(encoded);
+        let image = self.cx.published.image();
+        self.encoding = Some(Box::pin(blocking(&*self.cx.env.tasks, move || {
+            let (members, bytes) = (disk::members(&image), snapshot::encode(&image).into());
+            Snapshot { offset: image.offset(), epoch: image.epoch(), members, bytes }
+        })));
     }
 
     async fn close(mut self) {
@@ -649,36 +595,17 @@ impl Driver {
             let flushed = join_job(&mut self.flush_job).await;
             self.catch_panic(|driver| driver.on_flush_complete(flushed));
         }
-        let Some(mut log) = self.log.take().filter(|_| !self.published.has_failed()) else { return };
+        let Some(mut log) = self.log.take().filter(|_| !self.cx.published.has_failed()) else { return };
         // The commit offset saved to disk is that of the last applied metadata entry, because only applied entries are
         // certain to be flushed. The Raft engine's commit offset is not safe to save: it may cover unflushed entries,
         // for which the disk may still hold older, conflicting ones.
-        let vote = Vote { commit_end: self.published.image().offset() + 1, ..self.engine.vote() };
-        let location = self.location.clone();
-        let (sender, closed) = oneshot::channel();
-        self.env.tasks.run_on(
-            Pool::Metadata,
-            Box::new(move || {
-                // Persisting the commit offset lets the next start apply these entries before it has contact with a
-                // leader.
-                let result = disk::close(&location, &mut log, &vote);
-                let _ = sender.send(result);
-            }),
-        );
-        if let Ok(Err(error)) = closed.await {
-            tracing::error!(dir = %self.location.dir.display(), ?error, "cannot close the metadata log cleanly during shutdown; marking the log as failed");
-            self.published.fail();
+        let vote = Vote { commit_end: self.cx.published.image().offset() + 1, ..self.engine.vote() };
+        let location = self.cx.location.clone();
+        // Persisting the commit offset lets the next start apply these entries before it has contact with a leader.
+        let closed = blocking_on(&*self.cx.env.tasks, Pool::Metadata, move || disk::close(&location, &mut log, &vote));
+        if let Some(Err(error)) = closed.await {
+            tracing::error!(dir = %self.cx.location.dir.display(), ?error, "cannot close the metadata log cleanly during shutdown; marking the log as failed");
+            self.cx.published.fail();
         }
     }
-}
-
-/// Waits for a background job and clears its slot. Returns `None` if the job was dropped without a result. This
-/// function is cancel safe.
-async fn join_job<T>(job: &mut Option<oneshot::Receiver<T>>) -> Option<T> {
-    let value = match job.as_mut() {
-        Some(receiver) => receiver.await.ok(),
-        None => std::future::pending().await,
-    };
-    *job = None;
-    value
 }

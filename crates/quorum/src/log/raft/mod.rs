@@ -14,7 +14,7 @@ mod recovery;
 use chronik_metadata::record::QuorumMember;
 
 pub use chronik_consensus::OutgoingMessage;
-pub(crate) use driver::{Driver, LogStorage, Membership};
+pub(crate) use driver::{Driver, Membership};
 pub use quorum_state::QuorumStateError;
 pub use recovery::{LogPosition, SurvivingLog};
 

@@ -1,0 +1,49 @@
+//! The state and the background jobs that the standalone writer and the Raft driver have in common.
+
+use std::io;
+use std::sync::Arc;
+
+use chronik_env::Env;
+use chronik_env::net::BoxFuture;
+use chronik_env::task::{Pool, blocking_on};
+
+use super::local::snapshots::{self, SnapshotId};
+use super::local::{LocalOptions, LogLocation, SinceSnapshot};
+use super::published::PublishedState;
+
+/// The result of a job on a blocking pool, or `None` if no such job is running.
+pub(crate) type JobSlot<T> = Option<BoxFuture<'static, Option<T>>>;
+
+/// The part of the log task's state that passes from the standalone writer to the Raft driver.
+pub(crate) struct LogContext {
+    pub env: Env,
+    pub location: LogLocation,
+    pub options: LocalOptions,
+    pub published: Arc<PublishedState>,
+    /// The amount of log written since the latest snapshot was started.
+    pub since_snapshot: SinceSnapshot,
+    pub snapshot: JobSlot<io::Result<SnapshotId>>,
+}
+
+impl LogContext {
+    /// Starts to write the published metadata image as a snapshot, if one is due and none is being written.
+    pub fn maybe_start_snapshot(&mut self) {
+        let SinceSnapshot { entries, bytes } = self.since_snapshot;
+        let is_due = entries >= self.options.snapshot_entries || bytes >= self.options.snapshot_bytes;
+        if !is_due || self.snapshot.is_some() {
+            return;
+        }
+        self.since_snapshot = SinceSnapshot::default();
+        let (location, image) = (self.location.clone(), self.published.image());
+        let written = blocking_on(&*self.env.tasks, Pool::Background, move || snapshots::write(&location, &image));
+        self.snapshot = Some(Box::pin(written));
+    }
+}
+
+/// Waits for a background job and clears its slot. Returns `None` if the slot is empty or the job was dropped without a
+/// result. This function is cancel safe.
+pub(crate) async fn join_job<T>(job: &mut JobSlot<T>) -> Option<T> {
+    let value = job.as_mut()?.await;
+    *job = None;
+    value
+}
