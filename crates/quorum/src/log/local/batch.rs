@@ -120,15 +120,6 @@ pub fn parse_first(bytes: &Bytes) -> Result<VerifiedBatch, BatchError> {
     Ok(VerifiedBatch { header, bytes: bytes.slice(..size) })
 }
 
-/// A decoded entry of the metadata log: the metadata records that are stored at one offset and applied atomically.
-pub struct Entry {
-    pub offset: Offset,
-    pub records: Vec<Record>,
-    /// Whether this log entry uses the encoding of the old data directory format 1, which stores a single metadata
-    /// record at each offset.
-    pub is_legacy_format: bool,
-}
-
 impl VerifiedBatch {
     /// Returns the offset and serialized value of each entry.
     pub fn values(&self) -> Result<Vec<(Offset, Bytes)>, BatchError> {
@@ -137,16 +128,6 @@ impl VerifiedBatch {
             Ok((offset, value.ok_or(BatchError::NoValue(offset))?))
         };
         self.iterate()?.map(value).collect()
-    }
-
-    pub fn entries(&self) -> Result<Vec<Entry>, BatchError> {
-        let decode = |record: Result<records::Record, RecordsError>| {
-            let records::Record { offset, value, .. } = record?;
-            let value = value.ok_or(BatchError::NoValue(offset))?;
-            let records = entry::decode(&value).map_err(|error| BatchError::Entry { offset, error })?;
-            Ok(Entry { offset, records, is_legacy_format: entry::is_bare_record(&value) })
-        };
-        self.iterate()?.map(decode).collect()
     }
 
     /// Returns the offset below which the log was durable when this batch was written, or `None` if the `synced` header

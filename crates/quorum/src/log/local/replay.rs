@@ -9,14 +9,12 @@ use bytes::Bytes;
 use chronik_consensus::RestoredState;
 use chronik_env::block::BlockPool;
 use chronik_env::fs::read_file;
-use chronik_metadata::Image;
+use chronik_metadata::{Image, entry};
 use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::types::Offset;
-use chronik_storage::{
-    CORRUPT_RANGES_FILE, CheckpointedOffsets, Log, LogOptions, LogReader, ReadError, RecoveryReport,
-};
+use chronik_storage::{CORRUPT_RANGES_FILE, CheckpointedOffsets, Log, LogOptions, ReadError, RecoveryReport};
 
-use super::batch::{self, BatchError};
+use super::batch::{self, BatchError, VerifiedBatch};
 use super::snapshots;
 use super::{LocalOptions, LogLocation, META_TOPIC_ID, OpenError, SinceSnapshot};
 
@@ -39,13 +37,14 @@ const MAX_TRUNCATED_FILE_BYTES: u64 = 1 << 30;
 
 /// Opens and replays the log of a standalone node, in which every entry is committed. Blocks on disk I/O.
 pub(super) fn open(location: &LogLocation, options: &LocalOptions, now_ms: i64) -> Result<RecoveredLog, OpenError> {
-    let image = snapshots::load_latest(location)?.unwrap_or_default();
+    let mut image = snapshots::load_latest(location)?.unwrap_or_default();
     let snapshot_end = image.offset() + 1;
     let (log, recovery) = open_checked(location, options, snapshot_end, now_ms)?;
-    let end = log.log_end_offset();
-    let mut replay = Replay { location, since_snapshot: SinceSnapshot::default(), image, has_legacy_entries: false };
-    replay.run(&log.reader(), snapshot_end, end)?;
-    let Replay { mut since_snapshot, image, has_legacy_entries, .. } = replay;
+    let mut has_legacy_entries = false;
+    let mut since_snapshot = read_batches(location, &log, snapshot_end, &mut |batch, expected| {
+        has_legacy_entries |= apply(&mut image, batch, expected)?;
+        Ok(())
+    })?;
     if has_legacy_entries {
         // The old data directory format 1 spreads one atomic change over several offsets. Forcing a snapshot replaces
         // those log entries.
@@ -182,58 +181,54 @@ fn proves_flushed_data_lost(truncated: &Bytes, log_end_offset: Offset) -> bool {
     })
 }
 
-struct Replay<'a> {
-    location: &'a LogLocation,
-    image: Image,
-    since_snapshot: SinceSnapshot,
-    /// Whether any replayed log entry uses the encoding of the old data directory format 1, which stores a single
-    /// metadata record at each offset.
-    has_legacy_entries: bool,
+/// Passes each batch from offset `from` to the log end to `visit`, together with the offset at which the batch should
+/// start. Returns the amount of log that was read.
+pub(crate) fn read_batches(
+    location: &LogLocation,
+    log: &Log,
+    from: Offset,
+    visit: &mut dyn FnMut(&VerifiedBatch, Offset) -> Result<(), BatchError>,
+) -> Result<SinceSnapshot, OpenError> {
+    let (reader, end) = (log.reader(), log.log_end_offset());
+    let (mut next, mut total_bytes) = (from, 0);
+    while next < end {
+        let mut bytes = reader.read(next, READ_BYTES, true, end).map_err(|error| read_error(location, next, error))?;
+        if bytes.is_empty() {
+            return Err(batch_error(location, next, BatchError::Header));
+        }
+        while !bytes.is_empty() {
+            let batch = batch::parse_first(&bytes).map_err(|error| batch_error(location, next, error))?;
+            visit(&batch, next).map_err(|error| batch_error(location, next, error))?;
+            next = batch.header.next_offset();
+            total_bytes += batch.bytes.len() as u64;
+            bytes = bytes.slice(batch.bytes.len()..);
+        }
+    }
+    Ok(SinceSnapshot { entries: (next - from) as u64, bytes: total_bytes })
 }
 
-impl Replay<'_> {
-    fn run(&mut self, reader: &LogReader, from: Offset, end: Offset) -> Result<(), OpenError> {
-        let mut next = from;
-        while next < end {
-            let mut bytes =
-                reader.read(next, READ_BYTES, true, end).map_err(|error| read_error(self.location, next, error))?;
-            if bytes.is_empty() {
-                return Err(batch_error(self.location, next, BatchError::Header));
-            }
-            while !bytes.is_empty() {
-                let batch = batch::parse_first(&bytes).map_err(|error| batch_error(self.location, next, error))?;
-                self.apply(&batch, next).map_err(|error| batch_error(self.location, next, error))?;
-                next = batch.header.next_offset();
-                self.since_snapshot.bytes += batch.bytes.len() as u64;
-                bytes = bytes.slice(batch.bytes.len()..);
-            }
-        }
-        self.since_snapshot.entries = (next - from) as u64;
-        Ok(())
+/// Applies a batch that must start at offset `expected`. Returns whether any of its entries uses the encoding of the
+/// old data directory format 1, which stores a single metadata record at each offset.
+fn apply(image: &mut Image, batch: &VerifiedBatch, expected: Offset) -> Result<bool, BatchError> {
+    let (found, epoch, latest) = (batch.header.base_offset, batch.header.partition_leader_epoch, image.epoch());
+    if found != expected {
+        return Err(BatchError::Offset { found, expected });
     }
-
-    fn apply(&mut self, batch: &batch::VerifiedBatch, expected: Offset) -> Result<(), BatchError> {
-        let (found, epoch, latest) =
-            (batch.header.base_offset, batch.header.partition_leader_epoch, self.image.epoch());
-        if found != expected {
-            return Err(BatchError::Offset { found, expected });
-        }
-        if epoch < latest {
-            return Err(BatchError::Epoch { found: epoch, latest });
-        }
-        let entries = batch.entries()?;
-        if entries.last().map(|entry| entry.offset) != Some(batch.header.last_offset()) {
-            return Err(BatchError::Header);
-        }
-        for entry in &entries {
-            self.image.apply(entry.offset, epoch, &entry.records);
-            self.has_legacy_entries |= entry.is_legacy_format;
-        }
-        Ok(())
+    if epoch < latest {
+        return Err(BatchError::Epoch { found: epoch, latest });
     }
+    let values = batch.values()?;
+    if values.last().map(|(offset, _)| *offset) != Some(batch.header.last_offset()) {
+        return Err(BatchError::Header);
+    }
+    for &(offset, ref value) in &values {
+        let records = entry::decode(value).map_err(|error| BatchError::Entry { offset, error })?;
+        image.apply(offset, epoch, &records);
+    }
+    Ok(values.iter().any(|(_, value)| entry::is_bare_record(value)))
 }
 
-pub(crate) fn read_error(location: &LogLocation, offset: Offset, error: ReadError) -> OpenError {
+fn read_error(location: &LogLocation, offset: Offset, error: ReadError) -> OpenError {
     match error {
         ReadError::Corrupt { file, position } => OpenError::Corrupt { file, position, offset },
         error => OpenError::Read { dir: location.dir.clone(), offset, error },

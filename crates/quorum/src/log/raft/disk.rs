@@ -14,10 +14,7 @@ use chronik_storage::{AppendError, ChangeError, Log};
 
 use super::{QuorumStateError, quorum_state};
 use crate::log::local::snapshots::{self, SnapshotId};
-use crate::log::local::{LocalOptions, LogLocation, OpenError, RecoveredLog, SinceSnapshot, batch, replay};
-
-/// The maximum size of one log read, in bytes.
-const READ_BYTES: usize = 1 << 20;
+use crate::log::local::{LocalOptions, LogLocation, OpenError, RecoveredLog, batch, replay};
 
 /// The reason that writes could not be made durable.
 #[derive(Debug, thiserror::Error)]
@@ -98,25 +95,14 @@ pub(crate) fn open(
     let (log_start, prev_epoch) = (image.offset() + 1, image.epoch());
     let (log, recovery) = replay::open_checked(location, options, log_start, now_ms)?;
     let end = log.log_end_offset();
-    let (mut entries, mut since_snapshot) = (Vec::new(), SinceSnapshot::default());
-    let mut next = log_start;
-    while next < end {
-        let mut bytes =
-            log.reader().read(next, READ_BYTES, true, end).map_err(|e| replay::read_error(location, next, e))?;
-        while !bytes.is_empty() {
-            let batch = batch::parse_first(&bytes).map_err(|e| replay::batch_error(location, next, e))?;
-            let epoch = batch.header.partition_leader_epoch;
-            let values = batch.values().map_err(|e| replay::batch_error(location, next, e))?;
-            entries.extend(values.into_iter().map(|(offset, value)| LogEntry {
-                offset,
-                epoch,
-                value: to_engine_value(value),
-            }));
-            next = batch.header.next_offset();
-            since_snapshot.bytes += batch.bytes.len() as u64;
-            bytes = bytes.slice(batch.bytes.len()..);
+    let mut entries: Vec<LogEntry> = Vec::new();
+    let mut since_snapshot = replay::read_batches(location, &log, log_start, &mut |batch, _| {
+        let epoch = batch.header.partition_leader_epoch;
+        for (offset, value) in batch.values()? {
+            entries.push(LogEntry { offset, epoch, value: to_engine_value(value) });
         }
-    }
+        Ok(())
+    })?;
     if vote.commit_end > end {
         return Err(OpenError::BehindRecoveryPoint {
             dir: location.dir.clone(),
