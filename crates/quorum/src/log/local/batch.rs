@@ -67,25 +67,16 @@ pub enum BatchError {
     },
 }
 
-/// Encodes one or more entries, each a list of metadata records, as a single batch. `now_ms` is the record timestamp in
-/// milliseconds since the Unix epoch.
-pub fn encode<'a>(
-    entries: impl IntoIterator<Item = &'a [Record]>,
-    base_offset: Offset,
-    epoch: LeaderEpoch,
-    synced_offset: Offset,
-    now_ms: i64,
-) -> Result<Bytes, BatchTooLarge> {
-    let values = entries.into_iter().map(|records| {
-        let mut value = Vec::with_capacity(entry::encoded_len(records));
-        entry::encode_into(records, &mut value);
-        value
-    });
-    encode_values(values, base_offset, epoch, synced_offset, now_ms)
+/// Serializes the metadata records of one entry.
+pub fn encode_entry(records: &[Record]) -> Bytes {
+    let mut value = Vec::with_capacity(entry::encoded_len(records));
+    entry::encode_into(records, &mut value);
+    value.into()
 }
 
-/// Encodes already serialized entries as a single batch. See [`encode`].
-pub fn encode_values(
+/// Encodes one or more serialized entries as a single batch. `now_ms` is the record timestamp in milliseconds since the
+/// Unix epoch.
+pub fn encode(
     values: impl IntoIterator<Item = impl AsRef<[u8]>>,
     base_offset: Offset,
     epoch: LeaderEpoch,

@@ -293,14 +293,9 @@ fn append(
     while write_result.committed < proposal.entries.len() {
         let remaining = &proposal.entries[write_result.committed..];
         let entries = &remaining[..batch_len(log, remaining)];
-        let bytes = batch::encode(
-            entries.iter().map(|records| &records[..]),
-            log.log_end_offset(),
-            epoch,
-            synced_offset,
-            now_ms,
-        )
-        .map_err(|error| ProposeError::TooLarge { bytes: error.bytes })?;
+        let values = entries.iter().map(|records| batch::encode_entry(records));
+        let bytes = batch::encode(values, log.log_end_offset(), epoch, synced_offset, now_ms)
+            .map_err(|error| ProposeError::TooLarge { bytes: error.bytes })?;
         append_batch(log, &bytes, now_ms, write_result)?;
         write_result.committed += entries.len();
         write_result.bytes += bytes.len() as u64;

@@ -205,7 +205,7 @@ fn append(log: &mut Log, entries: &[LogEntry], now_ms: i64) -> Result<(), StoreE
     }
     for LogEntry { offset, epoch, value } in entries {
         let value = if value.is_empty() { &[entry::FORMAT][..] } else { &value[..] };
-        let bytes = batch::encode_values([value], *offset, *epoch, log.synced_offset(), now_ms).map_err(|e| {
+        let bytes = batch::encode([value], *offset, *epoch, log.synced_offset(), now_ms).map_err(|e| {
             StoreError::Failed(format!("a metadata entry of {} bytes is too large for a record batch", e.bytes))
         })?;
         let header = BatchHeader::parse(&bytes).expect("an encoded batch has a complete header");

@@ -6,14 +6,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use chronik_consensus::{
     Engine, EngineOptions, LogEntry, MemberId, MessageError, OutgoingMessage, Progress, ProposalRejected,
     RestoredState, Snapshot, Vote, WriteBatch,
 };
 use chronik_env::task::{Pool, blocking, blocking_on};
 use chronik_metadata::record::QuorumMember;
-use chronik_metadata::{Image, entry, snapshot};
+use chronik_metadata::{Image, snapshot};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_storage::Log;
 use tokio::sync::{mpsc, oneshot};
@@ -24,7 +23,7 @@ use super::fingerprints::Fingerprints;
 use super::{Peers, TICK_MS, elections};
 use crate::log::context::{JobSlot, LogContext, join_job};
 use crate::log::local::snapshots::{self, SnapshotId};
-use crate::log::local::{LogCommand, Reply};
+use crate::log::local::{LogCommand, Reply, batch};
 use crate::log::{BarrierError, LeaderInfo, MemberProgress, Proposal, ProposeError, TransferError};
 
 /// The number of heartbeat intervals without a response after which a member that refuses connections is considered
@@ -268,12 +267,7 @@ impl Driver {
             let reason = "see this node's earlier log messages for the cause".to_owned();
             return drop(reply.send(Err(ProposeError::Failed { reason }.into())));
         }
-        let values = proposal.entries.iter().map(|records| {
-            let mut value = Vec::with_capacity(entry::encoded_len(records));
-            entry::encode_into(records, &mut value);
-            Bytes::from(value)
-        });
-        let values: Vec<_> = values.collect();
+        let values: Vec<_> = proposal.entries.iter().map(|records| batch::encode_entry(records)).collect();
         let limit = self.cx.options.max_batch_bytes as usize / 2;
         if let Some(large) = values.iter().find(|value| value.len() > limit) {
             return drop(reply.send(Err(ProposeError::TooLarge { bytes: large.len() }.into())));
