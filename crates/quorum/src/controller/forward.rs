@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_env::net::BoxFuture;
-use chronik_metadata::error::HeartbeatError;
-use chronik_metadata::request::{BrokerHeartbeat, HeartbeatResponse, Request, Response};
+use chronik_metadata::request::{BrokerHeartbeat, Request, Response};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -151,15 +150,13 @@ impl ControllerHandle {
             ForwardedRequest::Members => {
                 let controller = self.clone();
                 Some(Box::pin(async move {
-                    encode(&ForwardedResponse { offset: -1, result: controller.members_forwarded().await })
+                    encode(&ForwardedResponse { offset: -1, result: controller.request_members(true).await })
                 }))
             }
             ForwardedRequest::Heartbeat(heartbeat) => {
                 let controller = self.clone();
                 Some(Box::pin(async move {
-                    let result: Result<Result<HeartbeatResponse, HeartbeatError>, SubmitError> =
-                        controller.heartbeat_forwarded(heartbeat).await;
-                    encode(&ForwardedResponse { offset: -1, result })
+                    encode(&ForwardedResponse { offset: -1, result: controller.send_heartbeat(heartbeat, true).await })
                 }))
             }
         }

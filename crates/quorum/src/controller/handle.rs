@@ -164,7 +164,7 @@ pub struct MemberState {
 }
 
 pub(crate) type Reply = oneshot::Sender<Result<Response, SubmitError>>;
-type HeartbeatResult = Result<Result<HeartbeatResponse, HeartbeatError>, SubmitError>;
+pub(crate) type HeartbeatResult = Result<Result<HeartbeatResponse, HeartbeatError>, SubmitError>;
 pub(crate) type HeartbeatReply = oneshot::Sender<HeartbeatResult>;
 
 /// The node that a request came from.
@@ -223,12 +223,8 @@ impl ControllerHandle {
         self.request_members(false).await
     }
 
-    /// Handles a [`ControllerHandle::members`] request from another node, without forwarding it again.
-    pub(crate) async fn members_forwarded(&self) -> Result<Vec<MemberState>, SubmitError> {
-        self.request_members(true).await
-    }
-
-    async fn request_members(&self, is_forwarded: bool) -> Result<Vec<MemberState>, SubmitError> {
+    /// Queries the quorum status. A query that another node has forwarded is not forwarded again.
+    pub(crate) async fn request_members(&self, is_forwarded: bool) -> Result<Vec<MemberState>, SubmitError> {
         let (reply, response) = oneshot::channel();
         self.urgent.try_send(UrgentMessage::Members { reply, is_forwarded }).map_err(queue_error)?;
         response.await.unwrap_or(Err(SubmitError::Stopping))
@@ -296,12 +292,8 @@ impl ControllerHandle {
         self.send_heartbeat(heartbeat, false).await
     }
 
-    /// Handles a broker heartbeat that another node forwarded to this one. It is never forwarded a second time.
-    pub(crate) async fn heartbeat_forwarded(&self, heartbeat: BrokerHeartbeat) -> HeartbeatResult {
-        self.send_heartbeat(heartbeat, true).await
-    }
-
-    async fn send_heartbeat(&self, heartbeat: BrokerHeartbeat, is_forwarded: bool) -> HeartbeatResult {
+    /// Sends a broker heartbeat. One that another node has forwarded is not forwarded again.
+    pub(crate) async fn send_heartbeat(&self, heartbeat: BrokerHeartbeat, is_forwarded: bool) -> HeartbeatResult {
         let (reply, response) = oneshot::channel();
         self.urgent.try_send(UrgentMessage::Heartbeat { heartbeat, reply, is_forwarded }).map_err(queue_error)?;
         response.await.unwrap_or(Err(SubmitError::Stopping))

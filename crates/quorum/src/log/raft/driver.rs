@@ -379,10 +379,7 @@ impl Driver {
         if !leadership.is_active_leader
             || self.pending_proposals.front().is_some_and(|first| first.proposal.epoch != leadership.epoch)
         {
-            // The outcome is unknown because the next leader may still commit these entries.
-            for PendingProposal { reply, .. } in self.pending_proposals.drain(..) {
-                let _ = reply.send(Err(ProposeError::OutcomeUnknown.into()));
-            }
+            self.abandon_proposals();
         }
         self.publish();
         self.complete_reads();
@@ -390,6 +387,13 @@ impl Driver {
         self.start_flush();
         self.cx.maybe_start_snapshot();
         self.maybe_encode_snapshot();
+    }
+
+    /// Fails the pending proposals. Their outcome is unknown, because the next leader may still commit their entries.
+    fn abandon_proposals(&mut self) {
+        for PendingProposal { reply, .. } in self.pending_proposals.drain(..) {
+            let _ = reply.send(Err(ProposeError::OutcomeUnknown.into()));
+        }
     }
 
     fn send(&self, messages: Vec<OutgoingMessage>) {
@@ -553,9 +557,7 @@ impl Driver {
     fn fail(&mut self, reason: &str) {
         tracing::error!(dir = %self.cx.location.dir.display(), %reason, "the metadata log has failed; this node has stopped participating in the metadata quorum");
         self.cx.published.fail();
-        for PendingProposal { reply, .. } in self.pending_proposals.drain(..) {
-            let _ = reply.send(Err(ProposeError::OutcomeUnknown.into()));
-        }
+        self.abandon_proposals();
         self.reads.clear();
         self.confirmed_reads.clear();
     }
@@ -582,9 +584,7 @@ impl Driver {
     }
 
     async fn close(mut self) {
-        for PendingProposal { reply, .. } in self.pending_proposals.drain(..) {
-            let _ = reply.send(Err(ProposeError::OutcomeUnknown.into()));
-        }
+        self.abandon_proposals();
         if self.flush_job.is_some() {
             let flushed = join_job(&mut self.flush_job).await;
             self.catch_panic(|driver| driver.on_flush_complete(flushed));
