@@ -35,12 +35,14 @@
 //! ```
 
 mod controller;
+mod lane;
 pub mod log;
 pub mod membership;
 mod metrics;
 mod msgpack;
 
-pub use controller::{ControllerHandle, ControllerOptions, Forward, Lane, MemberState, SubmitError, run_controller};
+pub use controller::{ControllerHandle, ControllerOptions, Forward, MemberState, SubmitError, run_controller};
+pub use lane::Lane;
 pub use log::local::{LocalLog, LocalOptions, OpenError, OpenedLog};
 pub use log::{
     BarrierError, LeaderInfo, MemberProgress, MetadataLog, NotCommitted, Proposal, ProposeError, TransferError,

@@ -5,12 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use chronik_env::sync_timer::SyncTimer;
-use chronik_protocol::types::LeaderEpoch;
+use chronik_protocol::types::{BrokerId, LeaderEpoch};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use crate::controller::{Lane, SubmitError};
-use crate::log::LeaderInfo;
+use crate::lane::Lane;
 
 /// The length of one [`Latency`] sample window, which matches Kafka's default.
 const SAMPLE_WINDOW: Duration = Duration::from_secs(30);
@@ -74,31 +73,22 @@ pub struct ForwardStats {
 
 impl QuorumMetrics {
     /// Records a change of leader. Must also be called when the leader becomes unknown.
-    pub(crate) fn record_leader(&self, leader: LeaderInfo) {
+    pub(crate) fn record_leader(&self, leader: Option<BrokerId>, epoch: LeaderEpoch) {
         let mut history = self.leadership.lock();
-        if leader.controller.is_none() {
+        if leader.is_none() {
             history.leaderless_since.get_or_insert_with(Instant::now);
             return;
         }
         let leaderless_since = history.leaderless_since.take();
         // Regaining contact with the leader of the same epoch does not count as an election.
-        if history.epoch.replace(leader.epoch) != Some(leader.epoch) {
+        if history.epoch.replace(epoch) != Some(epoch) {
             self.new_leaders.fetch_add(1, Ordering::Relaxed);
             leaderless_since.iter().for_each(|since| self.election_latency.observe(since.elapsed()));
         }
     }
 
     /// Records the duration and outcome of a forwarded request.
-    pub(crate) fn record_forwarded(&self, lane: Lane, elapsed: Duration, error: Option<&SubmitError>) {
-        let outcome = match error {
-            None => "completed",
-            Some(SubmitError::Busy) => "busy",
-            Some(SubmitError::NotController) => "not_controller",
-            Some(SubmitError::OutcomeUnknown) => "unknown",
-            Some(SubmitError::OutOfResources { .. }) => "out_of_resources",
-            Some(SubmitError::Failed { .. } | SubmitError::TooLarge) => "failed",
-            Some(SubmitError::Stopping) => "stopping",
-        };
+    pub(crate) fn record_forwarded(&self, lane: Lane, elapsed: Duration, outcome: &'static str) {
         let mut forwarded = self.forwarded.lock();
         let stats = forwarded.entry((lane, outcome)).or_default();
         stats.count += 1;
@@ -179,12 +169,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn reconnecting_to_same_leader_is_not_an_election() {
         let metrics = QuorumMetrics::default();
-        let set_leader =
-            |controller, epoch| metrics.record_leader(LeaderInfo { controller, epoch, is_active_leader: false });
         for (controller, epoch, leaders) in
             [(Some(1), 4, 1), (None, 4, 1), (Some(1), 4, 1), (None, 5, 1), (Some(1), 5, 2)]
         {
-            set_leader(controller, epoch);
+            metrics.record_leader(controller, epoch);
             assert_eq!(metrics.new_leaders.load(Ordering::Relaxed), leaders);
             tokio::time::advance(Duration::from_millis(700)).await;
         }

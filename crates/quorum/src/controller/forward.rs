@@ -12,38 +12,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use super::handle::{ControllerHandle, RequestOrigin, SubmitError};
+use crate::lane::Lane;
 use crate::log::{LeaderInfo, MetadataLog};
 use crate::msgpack::{decode, encode};
 
 /// The maximum time to wait for the controller's response, and then again for the local metadata image to catch up with
 /// it.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// A class of requests to the controller. Each class has its own queue and its own connection for forwarding, so
-/// requests keep their order within a class and never wait behind those of another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Lane {
-    /// The requests that brokers make for themselves, such as registrations and ISR changes.
-    Cluster,
-    /// Offset commits and changes of group state.
-    Groups,
-    /// The administrative requests of clients.
-    Admin,
-    /// Broker heartbeats and quorum status queries, which do not wait for a metadata commit.
-    Heartbeats,
-}
-
-impl Lane {
-    /// Returns the lane of a request that can change metadata, which is never [`Lane::Heartbeats`].
-    pub(crate) fn of(request: &Request) -> Lane {
-        match request {
-            Request::CoordinatorWrite(_) => Lane::Groups,
-            Request::ElectLeaders(_) | Request::ChangeLogStart(_) => Lane::Admin,
-            request if request.is_administrative() => Lane::Admin,
-            _ => Lane::Cluster,
-        }
-    }
-}
 
 /// The transport for sending requests to the controller on another node.
 pub trait Forward: Send + Sync + 'static {

@@ -28,8 +28,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::forward::Lane;
 use super::inbox::{Queues, Submission};
+use crate::lane::Lane;
 use crate::log::{BarrierError, MetadataLog, ProposeError};
 
 /// The maximum time that an administrative request waits for an active controller. It is several times the duration of
@@ -111,6 +111,18 @@ impl SubmitError {
             }
         } else {
             SubmitError::NotController
+        }
+    }
+
+    /// Returns the outcome label under which the metrics count a forwarded request that failed with this error.
+    pub(crate) fn label(&self) -> &'static str {
+        match self {
+            SubmitError::Busy => "busy",
+            SubmitError::NotController => "not_controller",
+            SubmitError::OutcomeUnknown => "unknown",
+            SubmitError::OutOfResources { .. } => "out_of_resources",
+            SubmitError::Failed { .. } | SubmitError::TooLarge => "failed",
+            SubmitError::Stopping => "stopping",
         }
     }
 

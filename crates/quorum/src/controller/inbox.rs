@@ -12,8 +12,8 @@ use chronik_metadata::Request;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::forward::Lane;
 use super::handle::{Reply, RequestOrigin};
+use crate::lane::Lane;
 
 /// The handling time in milliseconds from which an administrative request is followed by a pause.
 const SLOW_REQUEST_MS: u64 = 5;

@@ -8,7 +8,7 @@ mod inbox;
 mod task;
 mod term;
 
-pub use forward::{Forward, Lane};
+pub use forward::Forward;
 pub(crate) use forward::{ForwardedRequest, ForwardedResponse};
 pub use handle::{ControllerHandle, ControllerOptions, MemberState, SubmitError};
 pub use task::run_controller;

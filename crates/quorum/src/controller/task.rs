@@ -14,11 +14,12 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
-use super::forward::{self, Forward, ForwardedRequest, Lane};
+use super::forward::{self, Forward, ForwardedRequest};
 use super::handle::{ControllerHandle, ControllerOptions, RequestOrigin, SubmitError, UrgentMessage};
 use super::inbox::{self, Inbox, Submission};
 use super::term::{ActiveController, PROPOSAL_RETRY_BACKOFF};
 use crate::StartError;
+use crate::lane::Lane;
 use crate::log::{LeaderInfo, MetadataLog};
 
 /// The capacity of the queue of urgent messages. Each node has one heartbeat and a few status queries in flight.
@@ -166,7 +167,8 @@ impl ControllerLoop {
         self.env.tasks.spawn_control(Box::pin(async move {
             let result = forward::await_response(response, leader, Arc::clone(&log)).await;
             drop(permit);
-            log.metrics().record_forwarded(lane, started_at.elapsed(), result.as_ref().err());
+            let outcome = result.as_ref().err().map_or("completed", SubmitError::label);
+            log.metrics().record_forwarded(lane, started_at.elapsed(), outcome);
             // A send error is ignored because the caller may have stopped waiting.
             let _ = reply.send(result);
         }));

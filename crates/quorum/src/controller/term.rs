@@ -21,9 +21,9 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::brokers;
-use super::forward::Lane;
 use super::handle::{ControllerOptions, HeartbeatReply, MemberState, Reply, SubmitError};
 use crate::StartError;
+use crate::lane::Lane;
 use crate::log::{MetadataLog, NotCommitted, Proposal};
 
 /// The approximate maximum size of the entries in one proposal, in bytes.

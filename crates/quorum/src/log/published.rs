@@ -35,7 +35,7 @@ pub(crate) struct PublishedState {
 impl PublishedState {
     pub fn new(leader: LeaderInfo, image: Arc<Image>, reader: LogReader) -> Self {
         let metrics = QuorumMetrics::default();
-        metrics.record_leader(leader);
+        metrics.record_leader(leader.controller, leader.epoch);
         PublishedState {
             leader: watch::Sender::new(leader),
             image: ArcSwap::new(Arc::clone(&image)),
@@ -79,7 +79,7 @@ impl PublishedState {
             previous != leader
         });
         if previous != leader {
-            self.metrics.record_leader(leader);
+            self.metrics.record_leader(leader.controller, leader.epoch);
         }
         previous
     }
