@@ -2,8 +2,8 @@
 
 use raft::{INVALID_ID, Raft, StateRole};
 
-use crate::engine::MemberId;
 use crate::store::Store;
+use crate::types::MemberId;
 
 /// The reason that this node started an election or resigned as leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use std::cell::Cell;
 use raft::Storage;
 use raft::eraftpb::{Message, MessageType};
 
-use crate::engine::Vote;
+use crate::types::Vote;
 
 /// A bug that a test can inject into the engine or the simulated node around it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -55,11 +55,12 @@ mod engine;
 pub mod fault_injection;
 mod message;
 mod store;
+mod types;
 mod validation;
 
 pub use elections::ElectionCause;
-pub use engine::{
-    Effects, Engine, EngineOptions, Leadership, LogEntry, MemberChange, MemberId, OutgoingMessage, Progress,
-    ProposalRejected, RestoredState, Role, Snapshot, Vote, WriteBatch,
-};
+pub use engine::{Effects, Engine, Leadership, Progress, ProposalRejected, WriteBatch};
 pub use message::MessageError;
+pub use types::{
+    EngineOptions, LogEntry, MemberChange, MemberId, OutgoingMessage, RestoredState, Role, Snapshot, Vote,
+};

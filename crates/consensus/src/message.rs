@@ -5,8 +5,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use raft::eraftpb::{self, Entry, MessageType};
 
-use crate::engine::{MemberChange, MemberId, OutgoingMessage, Role};
 use crate::store::{conf_state, members_of, raft_entry, value_of};
+use crate::types::{MemberChange, MemberId, OutgoingMessage, Role};
 
 /// The reason that an incoming Raft message was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

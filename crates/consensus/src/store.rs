@@ -8,9 +8,7 @@ use bytes::Bytes;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot as RaftSnapshot, SnapshotMetadata};
 use raft::{Error, GetEntriesContext, RaftState, Ready, Result, Storage, StorageError, util};
 
-use crate::engine::{
-    LogEntry, MemberChange, MemberId, RestoredState, Role, Snapshot, Vote, epoch, index, offset, term,
-};
+use crate::types::{LogEntry, MemberChange, MemberId, RestoredState, Role, Snapshot, Vote, epoch, index, offset, term};
 
 /// The approximate memory used by an entry in addition to its payload, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 200;

@@ -9,10 +9,10 @@ use std::iter::once;
 use raft::eraftpb::{Message, MessageType, Snapshot};
 use raft::{INVALID_ID, Raft, StateRole};
 
-use crate::engine::EngineOptions;
 use crate::fault_injection::{Fault, is_injected};
 use crate::message::MessageError;
 use crate::store::{Store, members_of, snapshot_of, value_of};
+use crate::types::EngineOptions;
 
 /// The highest accepted log index. Offsets that are derived from it cannot overflow.
 const MAX_INDEX: u64 = 1 << 62;

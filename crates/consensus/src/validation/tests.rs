@@ -5,9 +5,9 @@ use chronik_protocol::rng::Rng;
 use raft::eraftpb::Entry;
 
 use super::*;
-use crate::engine::term;
 use crate::message::{self, REMOTE_MESSAGE_TYPES};
 use crate::store::conf_state;
+use crate::types::term;
 use crate::{Engine, MemberChange, RestoredState, Role, Vote, WriteBatch};
 
 /// Parses an entry that consists of a member ID and a role.
