@@ -1,7 +1,5 @@
 //! The definition of a setting: its type, default, validator, update mode and support status.
 
-use crate::value::{self, ParseValueError, Value};
-
 /// The type of a setting. The discriminants are the wire values of DescribeConfigs v3+ (KIP-569).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
@@ -185,18 +183,6 @@ impl Key {
         matches!(self.status, SupportStatus::Supported | SupportStatus::Extension)
     }
 
-    /// Returns false if Chronik would ignore the value `text` for this setting, in which case the operator should be
-    /// warned. An ignored setting that is set to its default value needs no warning, so it returns true.
-    pub fn has_effect(&self, text: &str) -> bool {
-        match self.status {
-            SupportStatus::Removed => false,
-            SupportStatus::Ignored | SupportStatus::UnsupportedSecurity => {
-                self.parse(text).ok() == self.default_value()
-            }
-            SupportStatus::Supported | SupportStatus::Extension | SupportStatus::Internal => true,
-        }
-    }
-
     /// Returns whether DescribeConfigs reports the setting. Removed and internal settings are hidden.
     pub fn is_public(&self) -> bool {
         !matches!(self.status, SupportStatus::Removed | SupportStatus::Internal)
@@ -205,24 +191,6 @@ impl Key {
     /// Returns whether the value must never be displayed. As in Kafka, only settings of type password are sensitive.
     pub fn is_sensitive(&self) -> bool {
         self.config_type == ConfigType::Password
-    }
-
-    /// Parses and validates `text` as a value of this setting.
-    ///
-    /// # Errors
-    ///
-    /// Returns a description of the valid values if `text` has the wrong type or fails the validator.
-    pub fn parse(&self, text: &str) -> Result<Value, ParseValueError> {
-        if self.status == SupportStatus::Removed {
-            return Ok(Value::Text(text.to_owned()));
-        }
-        value::parse(self, text)
-    }
-
-    /// Returns the parsed default, or `None` if the default is null.
-    pub fn default_value(&self) -> Option<Value> {
-        self.default
-            .map(|text| self.parse(text).expect("every default in the settings table should pass its validator"))
     }
 
     pub(crate) const fn is(self, status: SupportStatus) -> Key {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::key::{ConfigType, Key, Validator};
+use crate::key::{ConfigType, Key, SupportStatus, Validator};
 
 /// A validated setting value. `Display` formats it for DescribeConfigs, like Kafka's `ConfigDef.convertToString`.
 #[derive(Clone, Debug, PartialEq)]
@@ -84,7 +84,39 @@ fn java_double(value: f64) -> String {
 #[error("{0}")]
 pub struct ParseValueError(pub String);
 
-pub(crate) fn parse(key: &Key, text: &str) -> Result<Value, ParseValueError> {
+impl Key {
+    /// Parses and validates `text` as a value of this setting.
+    ///
+    /// # Errors
+    ///
+    /// Returns a description of the valid values if `text` has the wrong type or fails the validator.
+    pub fn parse(&self, text: &str) -> Result<Value, ParseValueError> {
+        if self.status == SupportStatus::Removed {
+            return Ok(Value::Text(text.to_owned()));
+        }
+        parse(self, text)
+    }
+
+    /// Returns the parsed default, or `None` if the default is null.
+    pub fn default_value(&self) -> Option<Value> {
+        self.default
+            .map(|text| self.parse(text).expect("every default in the settings table should pass its validator"))
+    }
+
+    /// Returns false if Chronik would ignore the value `text` for this setting, in which case the operator should be
+    /// warned. An ignored setting that is set to its default value needs no warning, so it returns true.
+    pub fn has_effect(&self, text: &str) -> bool {
+        match self.status {
+            SupportStatus::Removed => false,
+            SupportStatus::Ignored | SupportStatus::UnsupportedSecurity => {
+                self.parse(text).ok() == self.default_value()
+            }
+            SupportStatus::Supported | SupportStatus::Extension | SupportStatus::Internal => true,
+        }
+    }
+}
+
+fn parse(key: &Key, text: &str) -> Result<Value, ParseValueError> {
     let mut value = parse_as_type(key.config_type, text).ok_or_else(|| ParseValueError(valid_values(key)))?;
     if let Value::List(parts) = &mut value
         && !matches!(key.validator, Validator::Any)
