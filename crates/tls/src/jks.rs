@@ -4,7 +4,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use sha1::{Digest, Sha1};
 use x509_parser::der_parser::parse_der;
 
-use crate::store::{Identity, StoreEntries, StoreError};
+use crate::entries::{Identity, StoreEntries, StoreError};
 
 const MAGIC: [u8; 4] = 0xfeed_feed_u32.to_be_bytes();
 const KEY: u32 = 1;

@@ -27,6 +27,7 @@
 mod authority;
 mod client;
 mod ec;
+mod entries;
 mod jks;
 mod pem;
 mod server;

@@ -1,7 +1,6 @@
 //! Loads keystores and truststores. The format (JKS, PKCS12 or PEM) is detected from the contents, regardless of the
 //! configured store type.
 
-use std::io;
 use std::sync::Arc;
 
 use chronik_config::{Password, Store, StoreContent};
@@ -10,12 +9,10 @@ use p12_keystore::{KeyStore, KeyStoreEntry, Pkcs12ImportPolicy};
 use pkcs8::EncryptedPrivateKeyInfoRef;
 use rustls::InconsistentKeys;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{
-    CertificateDer, CertificateRevocationListDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer,
-    PrivateSec1KeyDer,
-};
+use rustls::pki_types::{CertificateDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
+use crate::entries::{Identity, StoreEntries, StoreError};
 use crate::trust::TrustedCertificates;
 use crate::version_1::V1Certificate;
 use crate::{ec, jks, pem};
@@ -39,42 +36,6 @@ pub enum TlsError {
     /// `rustls` rejected the key, protocol versions or cipher suites.
     #[error("invalid TLS configuration: {0}")]
     Settings(#[from] rustls::Error),
-}
-
-/// The reason that a keystore or truststore could not be loaded.
-#[derive(Debug, thiserror::Error)]
-pub enum StoreError {
-    #[error("file not found")]
-    Missing,
-    #[error("cannot read the file: {0}")]
-    Io(#[from] io::Error),
-    #[error("unrecognized store format; expected JKS, PKCS12 or PEM")]
-    UnknownFormat,
-    #[error("the store is corrupt or contains an unsupported entry")]
-    Malformed,
-    #[error("incorrect store password")]
-    Password,
-    #[error("cannot decrypt the private key; check ssl.key.password")]
-    KeyPassword,
-    #[error("the keystore contains no private key, or no password was given to decrypt it")]
-    NoKey,
-    #[error("the keystore contains no certificate for its private key")]
-    NoChain,
-    #[error("the truststore contains no certificates")]
-    NoTrustedCertificates,
-}
-
-#[derive(Default)]
-pub(crate) struct StoreEntries {
-    pub(crate) identity: Option<Identity>,
-    pub(crate) trusted: Vec<CertificateDer<'static>>,
-    pub(crate) revocation_lists: Vec<CertificateRevocationListDer<'static>>,
-}
-
-/// A private key and its certificate chain, leaf certificate first.
-pub(crate) struct Identity {
-    pub(crate) key: PrivateKeyDer<'static>,
-    pub(crate) chain: Vec<CertificateDer<'static>>,
 }
 
 /// Returns the raw bytes of a store, from its file or from inline PEM text.
