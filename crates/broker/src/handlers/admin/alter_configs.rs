@@ -5,7 +5,8 @@ use chronik_protocol::messages::alter_configs_response::AlterConfigsResourceResp
 use chronik_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
 use super::Context;
-use super::config_changes::{Operation, ResourceAlteration, alter_resources, invalid_request};
+use super::config_changes::{ResourceAlteration, alter_resources};
+use super::config_operation::{Operation, invalid_request};
 use crate::handlers::text;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: AlterConfigsRequest) -> AlterConfigsResponse {

@@ -9,7 +9,7 @@ use chronik_protocol::messages::describe_configs_response::DescribeConfigsResour
 use tracing::warn;
 
 use super::Context;
-use super::config_changes::{AlterConfigError, Operation, invalid_config, invalid_request};
+use super::config_operation::{AlterConfigError, Operation, invalid_config, invalid_request};
 use crate::handlers::text;
 use crate::settings::{LogLevel, ROOT_LOGGER};
 

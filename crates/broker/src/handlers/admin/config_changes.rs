@@ -16,21 +16,10 @@ use tokio::sync::oneshot;
 use tracing::warn;
 
 use super::Context;
+use super::config_operation::{AlterConfigError, Operation, invalid_config, invalid_request};
 use crate::handlers::admin::broker_loggers;
 use crate::reconciler::Stage;
 use crate::wire::resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
-
-/// The error code and message for a resource whose config changes were rejected.
-pub(super) type AlterConfigError = (ErrorCode, String);
-
-/// An operation on one config key (KIP-339).
-#[derive(Clone, Debug)]
-pub(super) enum Operation {
-    Set(String),
-    Delete,
-    Append(String),
-    Subtract(String),
-}
 
 /// The config operations that a request specifies for one resource.
 pub(super) struct ResourceAlteration {
@@ -245,14 +234,6 @@ fn resource(resource_type: i8, name: String) -> Result<ConfigResource, AlterConf
     }
 }
 
-pub(super) fn invalid_request(message: String) -> AlterConfigError {
-    (ErrorCode::InvalidRequest, message)
-}
-
 fn resource_config_error(error: &ResourceConfigError) -> AlterConfigError {
     if error.is_invalid_request() { invalid_request(error.to_string()) } else { invalid_config(error.to_string()) }
-}
-
-pub(super) fn invalid_config(message: impl Into<String>) -> AlterConfigError {
-    (ErrorCode::InvalidConfig, message.into())
 }

@@ -7,7 +7,8 @@ use chronik_protocol::messages::incremental_alter_configs_response::AlterConfigs
 use chronik_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 use super::Context;
-use super::config_changes::{AlterConfigError, Operation, ResourceAlteration, alter_resources, invalid_request};
+use super::config_changes::{ResourceAlteration, alter_resources};
+use super::config_operation::{AlterConfigError, Operation, invalid_request};
 use crate::handlers::text;
 
 pub(crate) async fn handle(

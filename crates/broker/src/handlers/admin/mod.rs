@@ -6,6 +6,7 @@ pub(crate) mod alter_replica_log_dirs;
 mod broker_loggers;
 pub(crate) mod client_quotas;
 mod config_changes;
+mod config_operation;
 pub(crate) mod create_partitions;
 pub(crate) mod create_topics;
 pub(crate) mod delegation_tokens;
