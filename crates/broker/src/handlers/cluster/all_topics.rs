@@ -10,7 +10,7 @@ use chronik_protocol::messages::MetadataResponse;
 use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_protocol::{ByteBufMut, Encodable, ProtoError};
 
-use super::metadata;
+use super::topic_metadata::describe_all_topics;
 use crate::handlers::Throttled;
 
 /// A Metadata response that is encoded from the cache if it covers all topics.
@@ -51,7 +51,7 @@ impl CacheableMetadata<'_> {
     pub(crate) fn into_response(self) -> MetadataResponse {
         let CacheableMetadata { response, all } = self;
         let Some(all) = all else { return response };
-        let topics = metadata::describe_all_topics(&all.image, response.controller_id, all.operations);
+        let topics = describe_all_topics(&all.image, response.controller_id, all.operations);
         response.with_topics(topics)
     }
 }
@@ -78,7 +78,7 @@ impl AllTopics<'_> {
         if let Some(body) = self.cached(base, version) {
             return Ok(body);
         }
-        let topics = metadata::describe_all_topics(&self.image, base.controller_id, self.operations);
+        let topics = describe_all_topics(&self.image, base.controller_id, self.operations);
         let mut body = Vec::new();
         base.clone().with_topics(topics).encode(&mut body, version)?;
         body.shrink_to_fit();

@@ -9,7 +9,7 @@ use chronik_protocol::messages::{BrokerId, DescribeTopicPartitionsRequest, Descr
 use chronik_protocol::types::TopicName;
 
 use super::Context;
-use super::metadata::{fenced_brokers, offline_replicas};
+use super::topic_metadata::{fenced_brokers, offline_replicas};
 use crate::handlers::{operations, wire_ids, wire_name};
 use crate::topics::{META, META_ID, is_internal};
 

@@ -3,20 +3,18 @@
 
 use std::collections::HashSet;
 
-use chronik_metadata::{Image, Partition, Topic};
 use chronik_protocol::Uuid;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
-use chronik_protocol::messages::metadata_response::{
-    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
-};
+use chronik_protocol::messages::metadata_response::{MetadataResponseBroker, MetadataResponseTopic};
 use chronik_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse};
 use chronik_protocol::types::TopicName;
 
 use super::Context;
 use super::all_topics::{AllTopics, CacheableMetadata};
 use super::auto_create::AutoCreator;
-use crate::handlers::{operations, text, wire_ids, wire_name};
+use super::topic_metadata::{describe, fenced_brokers, meta_topic};
+use crate::handlers::{operations, text, wire_name};
 use crate::offload::offload_if_many;
 use crate::topics;
 
@@ -59,13 +57,6 @@ pub(crate) async fn handle<'a>(cx: &Context<'a>, request: MetadataRequest) -> Ca
         offload_if_many(&cx.broker.env, all.image.partition_count() as usize).await;
     }
     CacheableMetadata { response, all }
-}
-
-pub(super) fn describe_all_topics(image: &Image, controller: BrokerId, operations: i32) -> Vec<MetadataResponseTopic> {
-    let fenced = fenced_brokers(image);
-    let mut topics: Vec<_> = image.topics().map(|topic| describe(topic, &fenced, operations)).collect();
-    topics.push(meta_topic(image, controller, operations));
-    topics
 }
 
 async fn describe_requested_topics(
@@ -147,47 +138,4 @@ fn by_id(cx: &Context<'_>, id: Uuid, operations: i32) -> MetadataResponseTopic {
             .with_topic_id(id)
             .with_topic_authorized_operations(operations::NOT_REQUESTED),
     }
-}
-
-/// Returns the IDs of the fenced brokers, whose replicas are reported as offline.
-pub(super) fn fenced_brokers(image: &Image) -> Vec<i32> {
-    image.brokers().filter(|broker| broker.fenced).map(|broker| broker.id).collect()
-}
-
-pub(super) fn offline_replicas(partition: &Partition, fenced: &[i32]) -> Vec<BrokerId> {
-    partition.replicas().iter().filter(|id| fenced.contains(id)).map(|id| BrokerId(*id)).collect()
-}
-
-fn describe(topic: &Topic, fenced: &[i32], operations: i32) -> MetadataResponseTopic {
-    let partitions = topic.partitions().iter().enumerate().map(|(index, partition)| {
-        MetadataResponsePartition::default()
-            .with_error_code(if partition.leader < 0 { ErrorCode::LeaderNotAvailable.code() } else { 0 })
-            .with_partition_index(index as i32)
-            .with_leader_id(BrokerId(partition.leader))
-            .with_leader_epoch(partition.leader_epoch)
-            .with_replica_nodes(wire_ids(partition.replicas()))
-            .with_isr_nodes(wire_ids(partition.isr()))
-            .with_offline_replicas(offline_replicas(partition, fenced))
-    });
-    MetadataResponseTopic::default()
-        .with_name(Some(wire_name(topic.name())))
-        .with_topic_id(topic.id)
-        .with_is_internal(topics::is_internal(topic.name()))
-        .with_partitions(partitions.collect())
-        .with_topic_authorized_operations(operations)
-}
-
-/// Describes the metadata log as a read-only topic. Every node reports the controller as its leader.
-fn meta_topic(image: &Image, controller: BrokerId, operations: i32) -> MetadataResponseTopic {
-    let partition = MetadataResponsePartition::default()
-        .with_leader_id(controller)
-        .with_leader_epoch(image.epoch())
-        .with_replica_nodes(vec![controller])
-        .with_isr_nodes(vec![controller]);
-    MetadataResponseTopic::default()
-        .with_name(Some(wire_name(topics::META)))
-        .with_topic_id(topics::META_ID)
-        .with_is_internal(true)
-        .with_partitions(vec![partition])
-        .with_topic_authorized_operations(operations)
 }

@@ -10,6 +10,7 @@ pub(crate) mod describe_topic_partitions;
 pub(crate) mod find_coordinator;
 pub(crate) mod metadata;
 pub(crate) mod sasl;
+mod topic_metadata;
 
 use std::sync::Arc;
 
