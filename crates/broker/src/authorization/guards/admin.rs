@@ -18,18 +18,13 @@ use chronik_protocol::messages::describe_configs_response::DescribeConfigsResult
 use chronik_protocol::messages::describe_producers_response::{PartitionResponse, TopicResponse};
 use chronik_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse as IncrementalResourceResponse;
 use chronik_protocol::messages::{
-    AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest, AlterConfigsResponse,
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, AlterReplicaLogDirsRequest,
-    AlterReplicaLogDirsResponse, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
-    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest,
-    DeleteTopicsResponse, DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest,
-    DescribeClientQuotasResponse, DescribeConfigsRequest, DescribeConfigsResponse, DescribeLogDirsRequest,
-    DescribeLogDirsResponse, DescribeProducersRequest, DescribeProducersResponse, DescribeQuorumRequest,
-    DescribeQuorumResponse, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
-    ElectLeadersRequest, ElectLeadersResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
-    ListConfigResourcesRequest, ListConfigResourcesResponse, ListPartitionReassignmentsRequest,
-    ListPartitionReassignmentsResponse, ListTransactionsRequest, ListTransactionsResponse, TopicName,
-    UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
+    AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest, AlterPartitionReassignmentsRequest,
+    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, AlterUserScramCredentialsRequest,
+    AlterUserScramCredentialsResponse, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
+    DescribeAclsRequest, DescribeClientQuotasRequest, DescribeConfigsRequest, DescribeLogDirsRequest,
+    DescribeProducersRequest, DescribeQuorumRequest, DescribeUserScramCredentialsRequest, ElectLeadersRequest,
+    IncrementalAlterConfigsRequest, ListConfigResourcesRequest, ListPartitionReassignmentsRequest, TopicName,
+    UnregisterBrokerRequest, UpdateFeaturesRequest,
 };
 use chronik_security::acl::{Operation, ResourceType};
 
@@ -53,14 +48,12 @@ fn topic_message() -> Option<StrBytes> {
 /// Implements [`Guarded`] for requests that require one operation on the cluster resource and are otherwise denied as a
 /// whole.
 macro_rules! guard_by_cluster_acl {
-    ($($request:ident => $response:ident, $operation:ident $(, $message:ident)?;)*) => { $(
+    ($($request:ident, $operation:ident $(, $message:ident)?;)*) => { $(
         impl Guarded for $request {
-            type Response = $response;
-
             fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
                 match access.authorize_cluster(Operation::$operation) {
                     true => Ok(Allowed::whole(self)),
-                    false => Err($response::default().with_error_code(CLUSTER_DENIED)$(.$message(cluster_message()))?),
+                    false => Err(Self::Response::default().with_error_code(CLUSTER_DENIED)$(.$message(cluster_message()))?),
                 }
             }
         }
@@ -68,21 +61,19 @@ macro_rules! guard_by_cluster_acl {
 }
 
 guard_by_cluster_acl! {
-    DescribeAclsRequest => DescribeAclsResponse, Describe, with_error_message;
-    DescribeLogDirsRequest => DescribeLogDirsResponse, Describe;
-    AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse, Alter, with_error_message;
-    ListPartitionReassignmentsRequest => ListPartitionReassignmentsResponse, Describe, with_error_message;
-    DescribeClientQuotasRequest => DescribeClientQuotasResponse, DescribeConfigs, with_error_message;
-    DescribeUserScramCredentialsRequest => DescribeUserScramCredentialsResponse, Describe, with_error_message;
-    DescribeQuorumRequest => DescribeQuorumResponse, Describe, with_error_message;
-    UpdateFeaturesRequest => UpdateFeaturesResponse, Alter, with_error_message;
-    UnregisterBrokerRequest => UnregisterBrokerResponse, Alter, with_error_message;
-    ListConfigResourcesRequest => ListConfigResourcesResponse, DescribeConfigs;
+    DescribeAclsRequest, Describe, with_error_message;
+    DescribeLogDirsRequest, Describe;
+    AlterPartitionReassignmentsRequest, Alter, with_error_message;
+    ListPartitionReassignmentsRequest, Describe, with_error_message;
+    DescribeClientQuotasRequest, DescribeConfigs, with_error_message;
+    DescribeUserScramCredentialsRequest, Describe, with_error_message;
+    DescribeQuorumRequest, Describe, with_error_message;
+    UpdateFeaturesRequest, Alter, with_error_message;
+    UnregisterBrokerRequest, Alter, with_error_message;
+    ListConfigResourcesRequest, DescribeConfigs;
 }
 
 impl Guarded for ElectLeadersRequest {
-    type Response = ElectLeadersResponse;
-
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         match access.authorize_cluster(Operation::Alter) {
             true => Ok(Allowed::whole(self)),
@@ -95,18 +86,7 @@ impl Guarded for ElectLeadersRequest {
     }
 }
 
-impl Guarded for ListTransactionsRequest {
-    type Response = ListTransactionsResponse;
-
-    /// Always allows the request, because Chronik has no transactions to list.
-    fn guard(self, _: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        Ok(Allowed::whole(self))
-    }
-}
-
 impl Guarded for CreateTopicsRequest {
-    type Response = CreateTopicsResponse;
-
     /// Requires `Create` on the cluster or on the topic. Without `DescribeConfigs` on a created topic, the response
     /// omits its configs, partition count and replication factor (KIP-525).
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
@@ -133,8 +113,6 @@ impl Guarded for CreateTopicsRequest {
 }
 
 impl Guarded for DeleteTopicsRequest {
-    type Response = DeleteTopicsResponse;
-
     /// Requires `Delete` on each topic. If a deletion by topic ID is denied, the response does not reveal the topic's
     /// name.
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
@@ -164,8 +142,6 @@ impl Guarded for DeleteTopicsRequest {
 }
 
 impl Guarded for CreatePartitionsRequest {
-    type Response = CreatePartitionsResponse;
-
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let denied = take_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Alter, &topic.name));
         Ok(Allowed::with(self, |response| {
@@ -178,8 +154,6 @@ impl Guarded for CreatePartitionsRequest {
 }
 
 impl Guarded for DescribeProducersRequest {
-    type Response = DescribeProducersResponse;
-
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let denied = take_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Read, &topic.name));
         Ok(Allowed::with(self, |response| {
@@ -215,10 +189,8 @@ fn config_error(
 
 /// Implements [`Guarded`] for config requests: removes the denied resources and adds an error for each to the response.
 macro_rules! guard_by_config_acl {
-    ($($request:ident => $response:ident, $list:ident of $result:ident, $operation:ident;)*) => { $(
+    ($($request:ident, $list:ident of $result:ident, $operation:ident;)*) => { $(
         impl Guarded for $request {
-            type Response = $response;
-
             fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
                 let error = |resource_type, name: &str| config_error(access, Operation::$operation, resource_type, name);
                 let denied = take_denied(&mut self.resources, |r| error(r.resource_type, &r.resource_name).is_none());
@@ -238,14 +210,12 @@ macro_rules! guard_by_config_acl {
 }
 
 guard_by_config_acl! {
-    DescribeConfigsRequest => DescribeConfigsResponse, results of DescribeConfigsResult, DescribeConfigs;
-    AlterConfigsRequest => AlterConfigsResponse, responses of AlterConfigsResourceResponse, AlterConfigs;
-    IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse, responses of IncrementalResourceResponse, AlterConfigs;
+    DescribeConfigsRequest, results of DescribeConfigsResult, DescribeConfigs;
+    AlterConfigsRequest, responses of AlterConfigsResourceResponse, AlterConfigs;
+    IncrementalAlterConfigsRequest, responses of IncrementalResourceResponse, AlterConfigs;
 }
 
 impl Guarded for AlterReplicaLogDirsRequest {
-    type Response = AlterReplicaLogDirsResponse;
-
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         if access.authorize_cluster(Operation::Alter) {
             return Ok(Allowed::whole(self));
@@ -267,8 +237,6 @@ impl Guarded for AlterReplicaLogDirsRequest {
 }
 
 impl Guarded for AlterClientQuotasRequest {
-    type Response = AlterClientQuotasResponse;
-
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         if access.authorize_cluster(Operation::AlterConfigs) {
             return Ok(Allowed::whole(self));
@@ -285,8 +253,6 @@ impl Guarded for AlterClientQuotasRequest {
 }
 
 impl Guarded for AlterUserScramCredentialsRequest {
-    type Response = AlterUserScramCredentialsResponse;
-
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         if access.authorize_cluster(Operation::Alter) {
             return Ok(Allowed::whole(self));

@@ -7,9 +7,8 @@ use chronik_protocol::messages::describe_topic_partitions_response::DescribeTopi
 use chronik_protocol::messages::find_coordinator_response::Coordinator;
 use chronik_protocol::messages::metadata_response::MetadataResponseTopic;
 use chronik_protocol::messages::{
-    BrokerId, DescribeClusterRequest, DescribeClusterResponse, DescribeTopicPartitionsRequest,
-    DescribeTopicPartitionsResponse, FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest,
-    MetadataResponse,
+    BrokerId, DescribeClusterRequest, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
+    FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest, MetadataResponse,
 };
 use chronik_security::acl::{Operation, ResourceType};
 
@@ -59,8 +58,6 @@ pub(super) fn filter_metadata(access: &Access, response: &mut MetadataResponse) 
 }
 
 impl Guarded for DescribeTopicPartitionsRequest {
-    type Response = DescribeTopicPartitionsResponse;
-
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let wants_all_topics = self.topics.is_empty();
         let denied = take_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Describe, &topic.name));
@@ -89,8 +86,6 @@ impl Guarded for DescribeTopicPartitionsRequest {
 }
 
 impl Guarded for DescribeClusterRequest {
-    type Response = DescribeClusterResponse;
-
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let access = access.clone();
         Ok(Allowed::with(self, move |response| {
@@ -106,8 +101,6 @@ const GROUP: i8 = 0;
 const FIRST_BATCHED: i16 = 4;
 
 impl Guarded for FindCoordinatorRequest {
-    type Response = FindCoordinatorResponse;
-
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let is_group = self.key_type == GROUP;
         let is_allowed = |key: &str| match is_group {

@@ -8,8 +8,8 @@ use chronik_protocol::messages::list_offsets_response::{ListOffsetsPartitionResp
 use chronik_protocol::messages::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use chronik_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use chronik_protocol::messages::{
-    DeleteRecordsRequest, DeleteRecordsResponse, InitProducerIdRequest, InitProducerIdResponse, ListOffsetsRequest,
-    ListOffsetsResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, ProduceRequest, ProducerId,
+    DeleteRecordsRequest, InitProducerIdRequest, InitProducerIdResponse, ListOffsetsRequest,
+    OffsetForLeaderEpochRequest, ProduceRequest, ProducerId,
 };
 use chronik_security::acl::Operation;
 
@@ -37,8 +37,6 @@ pub(super) fn take_denied_topics(access: &Access, request: &mut ProduceRequest) 
 }
 
 impl Guarded for ListOffsetsRequest {
-    type Response = ListOffsetsResponse;
-
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let denied = take_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Describe, &topic.name));
         Ok(Allowed::with(self, |response| {
@@ -56,8 +54,6 @@ impl Guarded for ListOffsetsRequest {
 }
 
 impl Guarded for OffsetForLeaderEpochRequest {
-    type Response = OffsetForLeaderEpochResponse;
-
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         // Unlike in Kafka, ClusterAction is not sufficient, because followers do not send this request.
         let denied = take_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Describe, &topic.topic));
@@ -76,8 +72,6 @@ impl Guarded for OffsetForLeaderEpochRequest {
 }
 
 impl Guarded for DeleteRecordsRequest {
-    type Response = DeleteRecordsResponse;
-
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let denied = take_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Delete, &topic.name));
         Ok(Allowed::with(self, |response| {
@@ -96,8 +90,6 @@ impl Guarded for DeleteRecordsRequest {
 }
 
 impl Guarded for InitProducerIdRequest {
-    type Response = InitProducerIdResponse;
-
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let error = match &self.transactional_id {
             Some(id) if access.authorize_transactional_id(Operation::Write, id) => None,

@@ -17,12 +17,10 @@ use chronik_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseTopics,
 };
 use chronik_protocol::messages::{
-    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest,
-    DescribeGroupsResponse, HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse,
-    LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest,
-    OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest, OffsetFetchResponse,
-    SyncGroupRequest, SyncGroupResponse,
+    ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, DeleteGroupsRequest,
+    DescribeGroupsRequest, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest,
+    OffsetFetchResponse, SyncGroupRequest,
 };
 use chronik_security::acl::{Operation, ResourceType};
 
@@ -35,14 +33,12 @@ const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
 
 /// Implements [`Guarded`] for classic group membership requests, which require `Read` on the group.
 macro_rules! guard_by_group_read_acl {
-    ($($request:ident => $response:ident;)*) => { $(
+    ($($request:ident;)*) => { $(
         impl Guarded for $request {
-            type Response = $response;
-
             fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
                 match access.authorize_group(Operation::Read, &self.group_id) {
                     true => Ok(Allowed::whole(self)),
-                    false => Err($response::default().with_error_code(GROUP_DENIED)),
+                    false => Err(Self::Response::default().with_error_code(GROUP_DENIED)),
                 }
             }
         }
@@ -50,15 +46,13 @@ macro_rules! guard_by_group_read_acl {
 }
 
 guard_by_group_read_acl! {
-    JoinGroupRequest => JoinGroupResponse;
-    SyncGroupRequest => SyncGroupResponse;
-    HeartbeatRequest => HeartbeatResponse;
-    LeaveGroupRequest => LeaveGroupResponse;
+    JoinGroupRequest;
+    SyncGroupRequest;
+    HeartbeatRequest;
+    LeaveGroupRequest;
 }
 
 impl Guarded for ConsumerGroupHeartbeatRequest {
-    type Response = ConsumerGroupHeartbeatResponse;
-
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let response = ConsumerGroupHeartbeatResponse::default().with_error_message(None);
         if !access.authorize_group(Operation::Read, &self.group_id) {
@@ -83,8 +77,6 @@ fn commit_error_response(topic: OffsetCommitRequestTopic, error: i16) -> OffsetC
 }
 
 impl Guarded for OffsetCommitRequest {
-    type Response = OffsetCommitResponse;
-
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         if !access.authorize_group(Operation::Read, &self.group_id) {
             let topics = self.topics.into_iter().map(|topic| commit_error_response(topic, GROUP_DENIED));
@@ -122,8 +114,6 @@ fn offset_error_responses(
 }
 
 impl Guarded for OffsetFetchRequest {
-    type Response = OffsetFetchResponse;
-
     /// Requires `Describe` on the group and on each topic. A request for all of a group's offsets returns only the
     /// topics that the principal may describe.
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
@@ -193,8 +183,6 @@ fn guard_groups(mut request: OffsetFetchRequest, access: &Arc<Access>) -> Allowe
 }
 
 impl Guarded for OffsetDeleteRequest {
-    type Response = OffsetDeleteResponse;
-
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         if !access.authorize_group(Operation::Delete, &self.group_id) {
             return Err(OffsetDeleteResponse::default().with_error_code(GROUP_DENIED));
@@ -215,8 +203,6 @@ impl Guarded for OffsetDeleteRequest {
 }
 
 impl Guarded for DeleteGroupsRequest {
-    type Response = DeleteGroupsResponse;
-
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let denied =
             take_denied(&mut self.groups_names, |group_id| access.authorize_group(Operation::Delete, group_id));
@@ -231,8 +217,6 @@ impl Guarded for DeleteGroupsRequest {
 }
 
 impl Guarded for DescribeGroupsRequest {
-    type Response = DescribeGroupsResponse;
-
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let denied = take_denied(&mut self.groups, |group_id| access.authorize_group(Operation::Describe, group_id));
         let access = access.clone();
@@ -250,8 +234,6 @@ impl Guarded for DescribeGroupsRequest {
 }
 
 impl Guarded for ListGroupsRequest {
-    type Response = ListGroupsResponse;
-
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         if access.is_allowed_on_cluster(Operation::Describe) {
             return Ok(Allowed::whole(self));
@@ -266,8 +248,6 @@ impl Guarded for ListGroupsRequest {
 }
 
 impl Guarded for ConsumerGroupDescribeRequest {
-    type Response = ConsumerGroupDescribeResponse;
-
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let denied = take_denied(&mut self.group_ids, |group_id| access.authorize_group(Operation::Describe, group_id));
         let access = access.clone();

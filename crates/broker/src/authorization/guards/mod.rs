@@ -15,8 +15,10 @@ use std::sync::Arc;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::produce_response::TopicProduceResponse;
 use chronik_protocol::messages::{
-    ApiVersionsRequest, ApiVersionsResponse, FetchRequest, MetadataRequest, MetadataResponse, ProduceRequest,
+    ApiVersionsRequest, DescribeDelegationTokenRequest, ExpireDelegationTokenRequest, FetchRequest,
+    ListTransactionsRequest, MetadataRequest, MetadataResponse, ProduceRequest, RenewDelegationTokenRequest,
 };
+use chronik_protocol::request::Request;
 
 use crate::authorization::Access;
 
@@ -29,9 +31,7 @@ pub(crate) struct Permit(());
 type ResponseFinisher<R> = Box<dyn FnOnce(&mut R) + Send>;
 
 /// A request that is authorized against ACLs before it is handled.
-pub(crate) trait Guarded: Sized {
-    type Response;
-
+pub(crate) trait Guarded: Request + Sized {
     /// Removes the unauthorized resources from the request and returns the rest.
     ///
     /// # Errors
@@ -57,13 +57,27 @@ impl<R: Guarded> Allowed<R> {
     }
 }
 
-impl Guarded for ApiVersionsRequest {
-    type Response = ApiVersionsResponse;
+/// Implements [`Guarded`] for requests that need no ACL.
+macro_rules! allow_without_acl {
+    ($($request:ident;)*) => { $(
+        impl Guarded for $request {
+            fn guard(self, _: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
+                Ok(Allowed::whole(self))
+            }
+        }
+    )* };
+}
 
-    /// Always allows the request, because clients send ApiVersions before they authenticate.
-    fn guard(self, _: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        Ok(Allowed::whole(self))
-    }
+allow_without_acl! {
+    // Clients send ApiVersions before they authenticate.
+    ApiVersionsRequest;
+    // Chronik has no transactions to list.
+    ListTransactionsRequest;
+    // Access to an existing token depends on its owner, requester and renewers, so the check happens when the token is
+    // looked up.
+    DescribeDelegationTokenRequest;
+    RenewDelegationTokenRequest;
+    ExpireDelegationTokenRequest;
 }
 
 /// Authorizes a request. The whole request is allowed if no authorizer is configured (`access` is `None`).

@@ -6,10 +6,7 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::create_acls_response::AclCreationResult;
 use chronik_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
 use chronik_protocol::messages::{
-    CreateAclsRequest, CreateAclsResponse, CreateDelegationTokenRequest, CreateDelegationTokenResponse,
-    DeleteAclsRequest, DeleteAclsResponse, DescribeDelegationTokenRequest, DescribeDelegationTokenResponse,
-    ExpireDelegationTokenRequest, ExpireDelegationTokenResponse, RenewDelegationTokenRequest,
-    RenewDelegationTokenResponse,
+    CreateAclsRequest, CreateAclsResponse, CreateDelegationTokenRequest, DeleteAclsRequest, DeleteAclsResponse,
 };
 use chronik_security::acl::{Operation, ResourceType};
 
@@ -20,8 +17,6 @@ use crate::wire::{text, tokens};
 const CLUSTER_DENIED: &str = "Cluster authorization failed.";
 
 impl Guarded for CreateAclsRequest {
-    type Response = CreateAclsResponse;
-
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         if access.authorize_cluster(Operation::Alter) {
             return Ok(Allowed::whole(self));
@@ -33,8 +28,6 @@ impl Guarded for CreateAclsRequest {
 }
 
 impl Guarded for DeleteAclsRequest {
-    type Response = DeleteAclsResponse;
-
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         if access.authorize_cluster(Operation::Alter) {
             return Ok(Allowed::whole(self));
@@ -46,8 +39,6 @@ impl Guarded for DeleteAclsRequest {
 }
 
 impl Guarded for CreateDelegationTokenRequest {
-    type Response = CreateDelegationTokenResponse;
-
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let requester = access.principal();
         let owner = tokens::owner(&self, requester);
@@ -57,24 +48,4 @@ impl Guarded for CreateDelegationTokenRequest {
         let response = tokens::base_response(&owner, requester, access.version);
         Err(response.with_error_code(ErrorCode::DelegationTokenAuthorizationFailed.code()))
     }
-}
-
-/// Implements [`Guarded`] as a pass-through. Access to an existing token depends on its owner, requester and renewers,
-/// so the check happens when the token is looked up.
-macro_rules! guard_deferred_to_token {
-    ($($request:ident => $response:ident;)*) => { $(
-        impl Guarded for $request {
-            type Response = $response;
-
-            fn guard(self, _: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-                Ok(Allowed::whole(self))
-            }
-        }
-    )* };
-}
-
-guard_deferred_to_token! {
-    DescribeDelegationTokenRequest => DescribeDelegationTokenResponse;
-    RenewDelegationTokenRequest => RenewDelegationTokenResponse;
-    ExpireDelegationTokenRequest => ExpireDelegationTokenResponse;
 }
