@@ -28,18 +28,10 @@ use chronik_protocol::messages::{
 };
 use chronik_security::acl::{Operation, ResourceType};
 
-use super::{Allowed, Guarded, take_denied};
+use super::{Allowed, CLUSTER_DENIED, Guarded, TOPIC_DENIED, cluster_message, take_denied};
 use crate::authorization::Access;
 use crate::wire::resource_type::{GROUP, TOPIC};
 use crate::wire::{elections, text};
-
-const CLUSTER_DENIED: i16 = ErrorCode::ClusterAuthorizationFailed as i16;
-const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
-
-/// Returns the message that Apache Kafka sends with `CLUSTER_AUTHORIZATION_FAILED`.
-fn cluster_message() -> Option<StrBytes> {
-    Some(text("Cluster authorization failed."))
-}
 
 fn topic_message() -> Option<StrBytes> {
     Some(text("Topic authorization failed."))

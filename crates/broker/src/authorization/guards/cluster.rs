@@ -12,10 +12,8 @@ use chronik_protocol::messages::{
 };
 use chronik_security::acl::{Operation, ResourceType};
 
-use super::{Allowed, Guarded, take_denied};
+use super::{Allowed, Guarded, TOPIC_DENIED, take_denied};
 use crate::authorization::Access;
-
-const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
 
 /// The first Metadata version with the `allow_auto_topic_creation` field.
 const FIRST_WITH_AUTO_CREATE_FLAG: i16 = 4;

@@ -13,10 +13,8 @@ use chronik_protocol::messages::{
 };
 use chronik_security::acl::Operation;
 
-use super::{Allowed, Guarded, take_denied, take_denied_with_errors};
+use super::{Allowed, Guarded, TOPIC_DENIED, take_denied, take_denied_with_errors};
 use crate::authorization::Access;
-
-const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
 
 /// Removes the topics that the principal may not write to, or whose topic ID is unknown, and returns their error
 /// responses.

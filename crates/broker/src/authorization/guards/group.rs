@@ -24,12 +24,11 @@ use chronik_protocol::messages::{
 };
 use chronik_security::acl::{Operation, ResourceType};
 
-use super::{Allowed, Guarded, take_denied, take_denied_with_errors};
+use super::{Allowed, Guarded, TOPIC_DENIED, take_denied, take_denied_with_errors};
 use crate::authorization::Access;
 use crate::wire::text;
 
 const GROUP_DENIED: i16 = ErrorCode::GroupAuthorizationFailed as i16;
-const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
 
 /// Implements [`Guarded`] for classic group membership requests, which require `Read` on the group.
 macro_rules! guard_by_group_read_acl {

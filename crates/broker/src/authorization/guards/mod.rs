@@ -12,6 +12,7 @@ mod security;
 
 use std::sync::Arc;
 
+use chronik_protocol::StrBytes;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::produce_response::TopicProduceResponse;
 use chronik_protocol::messages::{
@@ -21,6 +22,10 @@ use chronik_protocol::messages::{
 use chronik_protocol::request::Request;
 
 use crate::authorization::Access;
+use crate::wire::text;
+
+const CLUSTER_DENIED: i16 = ErrorCode::ClusterAuthorizationFailed as i16;
+const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
 
 /// Proof that a request has passed its ACL checks. Only this module can create one, and a handler's context cannot be
 /// obtained without it.
@@ -117,6 +122,11 @@ pub(crate) fn guard_metadata(
 /// partition, because ACLs can change while a fetch is waiting or during a fetch session.
 pub(crate) fn guard_fetch(_: &FetchRequest) -> Permit {
     Permit(())
+}
+
+/// Returns the message that Apache Kafka sends with `CLUSTER_AUTHORIZATION_FAILED`.
+fn cluster_message() -> Option<StrBytes> {
+    Some(text("Cluster authorization failed."))
 }
 
 /// Removes the items that fail `check` and returns each with its error code.

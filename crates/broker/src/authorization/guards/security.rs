@@ -10,19 +10,17 @@ use chronik_protocol::messages::{
 };
 use chronik_security::acl::{Operation, ResourceType};
 
-use super::{Allowed, Guarded};
+use super::{Allowed, CLUSTER_DENIED, Guarded, cluster_message};
 use crate::authorization::Access;
-use crate::wire::{text, tokens};
-
-const CLUSTER_DENIED: &str = "Cluster authorization failed.";
+use crate::wire::tokens;
 
 impl Guarded for CreateAclsRequest {
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         if access.authorize_cluster(Operation::Alter) {
             return Ok(Allowed::whole(self));
         }
-        let result = AclCreationResult::default().with_error_code(ErrorCode::ClusterAuthorizationFailed.code());
-        let result = result.with_error_message(Some(text(CLUSTER_DENIED)));
+        let result = AclCreationResult::default().with_error_code(CLUSTER_DENIED);
+        let result = result.with_error_message(cluster_message());
         Err(CreateAclsResponse::default().with_results(vec![result; self.creations.len()]))
     }
 }
@@ -32,8 +30,8 @@ impl Guarded for DeleteAclsRequest {
         if access.authorize_cluster(Operation::Alter) {
             return Ok(Allowed::whole(self));
         }
-        let result = DeleteAclsFilterResult::default().with_error_code(ErrorCode::ClusterAuthorizationFailed.code());
-        let result = result.with_error_message(Some(text(CLUSTER_DENIED)));
+        let result = DeleteAclsFilterResult::default().with_error_code(CLUSTER_DENIED);
+        let result = result.with_error_message(cluster_message());
         Err(DeleteAclsResponse::default().with_filter_results(vec![result; self.filters.len()]))
     }
 }
