@@ -72,6 +72,9 @@ impl TrafficClass {
     }
 }
 
+/// The channel on which the response to a queued request arrives.
+type PendingReply = oneshot::Receiver<Result<Bytes, SubmitError>>;
+
 /// The connections to one node.
 #[derive(Default)]
 struct Links {
@@ -343,13 +346,7 @@ impl Peers {
     }
 
     /// Queues a request to another node. Requests of the same traffic class to the same address are sent in order.
-    fn send_request(
-        &self,
-        address: HostPort,
-        class: TrafficClass,
-        kind: PeerRequestType,
-        body: Bytes,
-    ) -> oneshot::Receiver<Result<Bytes, SubmitError>> {
+    fn send_request(&self, address: HostPort, class: TrafficClass, kind: PeerRequestType, body: Bytes) -> PendingReply {
         self.send_request_as(self.cluster_id(), address, class, kind, body)
     }
 
@@ -360,7 +357,7 @@ impl Peers {
         class: TrafficClass,
         kind: PeerRequestType,
         body: Bytes,
-    ) -> oneshot::Receiver<Result<Bytes, SubmitError>> {
+    ) -> PendingReply {
         let (reply, response) = oneshot::channel();
         let mut links = self.links.lock();
         let Links { by_class, status } = links.entry(address.clone()).or_default();
@@ -406,16 +403,9 @@ impl Peers {
         address: HostPort,
         request: Bytes,
     ) -> Result<Bytes, SubmitError> {
-        let response = self
-            .send_request_as(
-                cluster_id,
-                address,
-                TrafficClass::ControllerRequests(Lane::Cluster),
-                PeerRequestType::Controller,
-                request,
-            )
-            .await;
-        response.unwrap_or(Err(SubmitError::OutcomeUnknown))
+        let class = TrafficClass::ControllerRequests(Lane::Cluster);
+        let response = self.send_request_as(cluster_id, address, class, PeerRequestType::Controller, request);
+        response.await.unwrap_or(Err(SubmitError::OutcomeUnknown))
     }
 }
 
@@ -437,12 +427,7 @@ struct Route {
 impl Peers {
     /// Queues a Raft message or a chunk on this node's connection to the recipient or, if there is no working
     /// connection and the recipient is polling, in its mailbox.
-    fn send_raft(
-        &self,
-        to: &Route,
-        kind: PeerRequestType,
-        body: Bytes,
-    ) -> oneshot::Receiver<Result<Bytes, SubmitError>> {
+    fn send_raft(&self, to: &Route, kind: PeerRequestType, body: Bytes) -> PendingReply {
         let class = if kind == PeerRequestType::Chunk { TrafficClass::Snapshots } else { TrafficClass::Raft };
         let connected_to = self.links.lock().get(&to.address).and_then(|links| *links.status.connected_to.lock());
         let needs_mailbox = to.may_poll && connected_to != Some(to.directory_id);
