@@ -9,8 +9,7 @@ use serde_json::{Value, json};
 
 use crate::common::CommonArgs;
 use crate::error::CliError;
-use crate::node::partitions;
-use crate::replicas::{ReplicaPlanner, log_sizes, placement_candidates};
+use crate::replicas::{ReplicaPlanner, log_sizes, partitions, placement_candidates};
 use crate::report::Report;
 
 #[derive(Debug, ClapArgs)]

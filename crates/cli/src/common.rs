@@ -1,37 +1,19 @@
 //! The connection and output flags shared by the cluster commands, and parsers for common argument types.
 
-use std::io;
-use std::path::{Path, PathBuf};
-use std::str::FromStr;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use chronik_client::{Client, InvalidHostPort, parse_bootstrap_server};
+use chronik_client::Client;
 use chronik_config::HostPort;
-use chronik_env::real;
 use clap::Args;
 
 use crate::error::CliError;
+use crate::input::BootstrapServers;
 use crate::report::Output;
 use crate::{profile, settings};
 
-/// The maximum size in bytes of an input file, such as a properties file.
-const MAX_INPUT_FILE_BYTES: u64 = 1 << 20;
 /// The timeout for each node when a command queries several, so that an offline node does not stall the command.
 pub const NODE_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// A comma-separated list of bootstrap servers. An empty string, such as an empty environment variable, parses as an
-/// empty list.
-#[derive(Clone, Debug)]
-pub struct BootstrapServers(pub Vec<HostPort>);
-
-impl FromStr for BootstrapServers {
-    type Err = InvalidHostPort;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let addresses = text.split(',').filter(|address| !address.trim().is_empty());
-        addresses.map(parse_bootstrap_server).collect::<Result<_, _>>().map(BootstrapServers)
-    }
-}
 
 /// The connection and output flags shared by all commands that connect to a cluster.
 #[derive(Clone, Debug, Default, Args)]
@@ -67,13 +49,6 @@ impl CommonArgs {
         let bootstrap: Vec<HostPort> = self.bootstrap.iter().flat_map(|servers| servers.0.clone()).collect();
         settings::build_client(&bootstrap, &settings)
     }
-}
-
-/// Reads up to 1 MiB of UTF-8 text from a file or pipe.
-pub fn read_text(path: &Path) -> Result<String, CliError> {
-    let text =
-        real::read_to_end(path, MAX_INPUT_FILE_BYTES).and_then(|b| String::from_utf8(b).map_err(io::Error::other));
-    text.map_err(|e| CliError::Usage(format!("cannot read {}: {e}", path.display())))
 }
 
 /// Parses a `KEY=VALUE` argument.

@@ -34,6 +34,7 @@ mod doctor;
 mod error;
 mod format;
 mod group;
+mod input;
 pub mod kafka;
 mod meta;
 mod node;

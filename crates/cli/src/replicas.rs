@@ -2,13 +2,41 @@
 
 use std::collections::BTreeMap;
 
-use chronik_client::{Client, ClientError, Metadata, PartitionInfo, Reassignment};
+use chronik_client::{Client, ClientError, ConfigEntry, Metadata, PartitionInfo, Reassignment, Resource, ResourceType};
 use chronik_metadata::error::PlacementError;
 use chronik_metadata::image::BrokerLoad;
 use chronik_metadata::placement::{BrokerCandidate, ReplicaPlacer};
 use chronik_protocol::messages::DescribeLogDirsRequest;
+use tokio::time::timeout;
 
-use crate::node::{is_drained, partitions};
+use crate::common::NODE_QUERY_TIMEOUT;
+
+/// The Chronik-specific broker config that makes the controller move leadership off a broker and assign it no new
+/// partitions.
+pub const DRAIN_CONFIG: &str = "broker.drain";
+/// The topic name under which the metadata log appears in Metadata responses. It is excluded from replica counts and
+/// reassignments.
+const METADATA_TOPIC: &str = "__meta";
+
+/// Returns every partition with its topic name, excluding the metadata log.
+pub fn partitions(metadata: &Metadata) -> impl Iterator<Item = (&str, &PartitionInfo)> {
+    let topics = metadata.valid_topics().filter(|topic| topic.name != METADATA_TOPIC);
+    topics.flat_map(|topic| topic.partitions.iter().map(|partition| (topic.name.as_str(), partition)))
+}
+
+/// Returns the config resource of a broker.
+pub fn broker_resource(id: i32) -> Resource {
+    Resource { kind: ResourceType::Broker, name: id.to_string() }
+}
+
+/// Returns whether `broker.drain` is set on a node. Returns `false` if the node does not respond in time or does not
+/// have that config.
+pub async fn is_drained(client: &mut Client, id: i32) -> bool {
+    let keys = [DRAIN_CONFIG.to_owned()];
+    let configs = timeout(NODE_QUERY_TIMEOUT, client.describe_configs(&broker_resource(id), Some(&keys))).await;
+    let is_set = |config: &ConfigEntry| config.name == DRAIN_CONFIG && config.value.as_deref() == Some("true");
+    matches!(configs, Ok(Ok(configs)) if configs.iter().any(is_set))
+}
 
 /// Returns each registered node with its replica and leader counts, and whether it can accept new replicas.
 pub async fn placement_candidates(

@@ -14,8 +14,8 @@ use chronik_config::{
 };
 use chronik_env::real::{RealDisk, RealNet};
 
-use crate::common::{BootstrapServers, read_text};
 use crate::error::CliError;
+use crate::input::{BootstrapServers, read_text};
 
 const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
 

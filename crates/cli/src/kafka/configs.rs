@@ -13,9 +13,9 @@ use clap::Args as ClapArgs;
 
 use self::entity::{Entity, EntityArgs};
 use super::{ConnectionArgs, errors};
-use crate::common::read_text;
 use crate::config::source_name;
 use crate::error::CliError;
+use crate::input::read_text;
 use crate::report::print_line;
 
 #[derive(Debug, ClapArgs)]

@@ -6,8 +6,8 @@ use clap::Args as ClapArgs;
 use serde_json::Value;
 
 use super::{ConnectionArgs, errors};
-use crate::common::read_text;
 use crate::error::CliError;
+use crate::input::read_text;
 use crate::report::print_line;
 
 #[derive(Debug, ClapArgs)]

@@ -11,10 +11,10 @@ use indicatif::{HumanBytes, HumanDuration};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{DRAIN_CONFIG, broker_resource, partition_cells, partitions};
+use super::partition_cells;
 use crate::common::parse_duration;
 use crate::error::CliError;
-use crate::replicas::{ReplicaPlanner, log_sizes};
+use crate::replicas::{DRAIN_CONFIG, ReplicaPlanner, broker_resource, log_sizes, partitions};
 use crate::report::{Output, Report};
 
 /// How often the command checks the progress of moving the replicas off the node.

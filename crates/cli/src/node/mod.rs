@@ -2,21 +2,14 @@
 
 mod drain;
 
-use chronik_client::{Client, ClientError, ConfigEntry, Metadata, PartitionInfo, Resource, ResourceType};
+use chronik_client::{Client, ClientError};
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
-use tokio::time::timeout;
 
-use crate::common::{CommonArgs, NODE_QUERY_TIMEOUT};
+use crate::common::CommonArgs;
 use crate::error::CliError;
+use crate::replicas::{is_drained, partitions};
 use crate::report::{Output, Report};
-
-/// The Chronik-specific broker config that makes the controller move leadership off a broker and assign it no new
-/// partitions.
-const DRAIN_CONFIG: &str = "broker.drain";
-/// The topic name under which the metadata log appears in Metadata responses. It is excluded from replica counts and
-/// reassignments.
-const METADATA_TOPIC: &str = "__meta";
 
 #[derive(Debug, ClapArgs)]
 pub struct Args {
@@ -53,12 +46,6 @@ pub async fn run(args: Args) -> Result<(), CliError> {
     }
 }
 
-/// Returns every partition with its topic name, excluding the metadata log.
-pub fn partitions(metadata: &Metadata) -> impl Iterator<Item = (&str, &PartitionInfo)> {
-    let topics = metadata.valid_topics().filter(|topic| topic.name != METADATA_TOPIC);
-    topics.flat_map(|topic| topic.partitions.iter().map(|partition| (topic.name.as_str(), partition)))
-}
-
 async fn list(client: &mut Client, output: Output) -> Result<(), CliError> {
     let (nodes, quorum) = (client.nodes().await?, client.quorum().await?);
     let metadata = client.metadata(None, false).await?;
@@ -93,19 +80,6 @@ async fn list(client: &mut Client, output: Output) -> Result<(), CliError> {
         ]);
     }
     report.print(output)
-}
-
-fn broker_resource(id: i32) -> Resource {
-    Resource { kind: ResourceType::Broker, name: id.to_string() }
-}
-
-/// Returns whether `broker.drain` is set on a node. Returns `false` if the node does not respond in time or does not
-/// have that config.
-pub async fn is_drained(client: &mut Client, id: i32) -> bool {
-    let keys = [DRAIN_CONFIG.to_owned()];
-    let configs = timeout(NODE_QUERY_TIMEOUT, client.describe_configs(&broker_resource(id), Some(&keys))).await;
-    let is_set = |config: &ConfigEntry| config.name == DRAIN_CONFIG && config.value.as_deref() == Some("true");
-    matches!(configs, Ok(Ok(configs)) if configs.iter().any(is_set))
 }
 
 async fn run_remove(client: &mut Client, output: Output, args: &Remove) -> Result<(), CliError> {

@@ -10,8 +10,8 @@ use chronik_env::fs::{Disk, File, OpenMode, read_exact_at};
 use chronik_env::real::RealDisk;
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN, crc_of};
 
-use crate::common::read_text;
 use crate::error::CliError;
+use crate::input::read_text;
 
 /// The marker file that a broker writes at the end of a clean shutdown and removes at startup.
 const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";

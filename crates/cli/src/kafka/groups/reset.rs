@@ -6,9 +6,9 @@ use chronik_client::{Client, ClientError};
 use chronik_protocol::error::ErrorCode;
 
 use super::{Args, expand_partitions, print_error};
-use crate::common::read_text;
 use crate::error::CliError;
 use crate::group::state::{ResetTarget, compute_reset_offsets};
+use crate::input::read_text;
 use crate::kafka::errors;
 use crate::report::print_line;
 use crate::topic::resolve_partitions;
