@@ -1,11 +1,10 @@
-//! Runs the selected benchmark sections in order and records their results and failures.
+//! The state that the benchmark sections share, which records their results and failures.
 
 use crate::broker::LaunchError;
 use crate::client::Client;
 use crate::plan::{Plan, Section};
 use crate::process::ToolError;
 use crate::results::{Metric, Results, Row};
-use crate::section;
 use crate::subject::{Broker, Subject};
 use crate::tools::Tools;
 use crate::wire::WireError;
@@ -47,27 +46,6 @@ impl Bench {
 
     pub fn is_selected(&self, section: Section) -> bool {
         self.sections.contains(&section)
-    }
-
-    /// Runs the groups of benchmarks that `--sections` selects. A failed measurement is recorded and does not stop the
-    /// run.
-    pub fn run(&mut self) {
-        let load =
-            [Section::Limits, Section::Produce, Section::Latency, Section::Window, Section::Commits, Section::Fetches];
-        if load.into_iter().any(|section| self.is_selected(section)) {
-            section::load::run(self);
-        }
-        for (section, measure) in [
-            (Section::Start, section::start::run as fn(&mut Self)),
-            (Section::Partitions, section::partitions::run),
-            (Section::Topics, section::topics::run),
-            (Section::Many, section::topics::run_many),
-            (Section::Cluster, section::cluster::run),
-        ] {
-            if self.is_selected(section) {
-                measure(self);
-            }
-        }
     }
 
     /// Calls `round` once per warm-up round and then `measured_rounds` times. Samples from warm-up rounds are

@@ -172,7 +172,7 @@ fn run(args: &RunArgs) -> Result<(), FatalError> {
     for (part, sections) in parts.into_iter().filter(|(_, sections)| !sections.is_empty()) {
         let machine = machine::Machine::detect(tools.root());
         let mut bench = Bench::new(tools.clone(), plan.clone(), args.shared.brokers.clone(), sections);
-        bench.run();
+        section::run(&mut bench);
         println!("{}", report::markdown(&bench, &machine, part));
         let mut data = DataFile::new(&machine, plan.rounds, &tools.versions(&bench.brokers));
         data.add_results(&bench.results);

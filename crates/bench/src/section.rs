@@ -12,3 +12,26 @@ pub mod produce;
 pub mod start;
 pub mod topics;
 pub mod window;
+
+use crate::bench::Bench;
+use crate::plan::Section;
+
+/// Runs the groups of benchmarks that `--sections` selects. A failed measurement is recorded and does not stop the run.
+pub fn run(bench: &mut Bench) {
+    let under_load =
+        [Section::Limits, Section::Produce, Section::Latency, Section::Window, Section::Commits, Section::Fetches];
+    if under_load.into_iter().any(|section| bench.is_selected(section)) {
+        load::run(bench);
+    }
+    for (section, measure) in [
+        (Section::Start, start::run as fn(&mut Bench)),
+        (Section::Partitions, partitions::run),
+        (Section::Topics, topics::run),
+        (Section::Many, topics::run_many),
+        (Section::Cluster, cluster::run),
+    ] {
+        if bench.is_selected(section) {
+            measure(bench);
+        }
+    }
+}
