@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use chronik_config::HostPort;
 use clap::{Args as ClapArgs, Parser, Subcommand};
 
-use crate::secure::directory;
+use crate::host::parse_host;
 
 /// The version, followed by the commit and its date in parentheses.
 pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("BUILD_REVISION"), ")");
@@ -153,7 +153,7 @@ pub struct Init {
     pub dir: PathBuf,
     /// Host name or IP address that clients and other nodes use to reach a node; repeat for each node [default: this
     /// machine]
-    #[arg(long, value_name = "NAME[:PORT]", value_parser = directory::parse_host)]
+    #[arg(long, value_name = "NAME[:PORT]", value_parser = parse_host)]
     pub host: Vec<HostPort>,
 }
 
@@ -163,7 +163,7 @@ pub struct Token {
     #[arg(long, value_name = "DIR", default_value = "secure")]
     pub dir: PathBuf,
     /// Host name or IP address that clients and other nodes use to reach the node; the node is added if it is new
-    #[arg(long, value_name = "NAME[:PORT]", value_parser = directory::parse_host)]
+    #[arg(long, value_name = "NAME[:PORT]", value_parser = parse_host)]
     pub host: HostPort,
 }
 

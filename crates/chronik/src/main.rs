@@ -6,6 +6,7 @@ mod banner;
 mod config_show;
 mod ephemeral;
 mod exit;
+mod host;
 mod logging;
 mod manuals;
 mod port_owner;

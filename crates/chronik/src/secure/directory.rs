@@ -13,6 +13,7 @@ use chronik_tls::{CertificateAuthority, IssuedCertificate, certificate_hosts};
 
 use super::files;
 use crate::exit::Failure;
+use crate::host::DEFAULT_PORT;
 
 /// The name of the admin client configuration file for `chronik` commands and Apache Kafka's tools.
 pub const ADMIN_FILE: &str = "admin.properties";
@@ -24,8 +25,6 @@ pub const TRUSTSTORE: &str = "truststore.pem";
 const CA_KEY: &str = "ca.key";
 const CA_CERT: &str = "ca.crt";
 
-/// The default client port of a node. The inter-node listener uses the client port plus one.
-const DEFAULT_PORT: u16 = 9092;
 const ADMIN_USER: &str = "admin";
 /// The common name in every node certificate. All nodes share one principal, so adding a node needs no change on the
 /// running ones.
@@ -42,22 +41,6 @@ pub struct Node {
     pub address: HostPort,
     /// Whether the node's host is this machine.
     pub is_local: bool,
-}
-
-/// Parses a `HOST` or `HOST:PORT` command-line argument. The default port is 9092.
-pub fn parse_host(text: &str) -> Result<HostPort, &'static str> {
-    let with_port =
-        HostPort::parse_verbatim(text).or_else(|| HostPort::parse_verbatim(&format!("{text}:{DEFAULT_PORT}")));
-    // The host becomes a directory name and part of comma-separated lists, so only safe characters are allowed.
-    let is_safe = |host: &str| {
-        host.starts_with(|c: char| c.is_ascii_alphanumeric() || c == ':')
-            && host.bytes().all(|b| b.is_ascii_alphanumeric() || b".-_:".contains(&b))
-    };
-    let valid = with_port.filter(|address| is_safe(&address.host) && (1..u16::MAX).contains(&address.port));
-    valid.filter(|address| !address.is_unspecified()).ok_or(
-        "expected a host name or IP address that clients and other nodes can reach, with an optional port, such \
-             as a.example.com:9092",
-    )
 }
 
 /// Returns the address of `host` with the default client port.
@@ -293,6 +276,7 @@ fn is_local(host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::host::parse_host;
 
     #[test]
     fn node_listens_on_its_advertised_loopback_address() {
