@@ -23,6 +23,7 @@ mod scripts;
 mod section;
 mod subject;
 mod tools;
+mod under_test;
 mod wire;
 
 use std::path::PathBuf;

@@ -14,11 +14,11 @@ use crate::plan::{
 use crate::process::wait_until;
 use crate::results::{Metric, Row};
 use crate::section::limits::percentiles;
-use crate::section::load::{flush_subject_for, sync_page_cache};
 use crate::section::start::IDLE_DELAY;
 use crate::section::window::FLUSH_EVERY_MESSAGE;
 use crate::section::{commits, latency, produce};
 use crate::subject::Broker;
+use crate::under_test::{flush_subject_for, sync_page_cache};
 use crate::wire::Connection;
 
 const CREATE_TIMEOUT: Duration = Duration::from_secs(600);

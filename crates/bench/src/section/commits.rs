@@ -7,7 +7,7 @@ use crate::bench::{Bench, MeasureError};
 use crate::broker::Target;
 use crate::plan::{COMMITS, CommitRow};
 use crate::results::Metric;
-use crate::section::load::{BrokerUnderTest, sync_page_cache};
+use crate::under_test::{BrokerUnderTest, sync_page_cache};
 
 /// Runs every offset commit benchmark once against every broker.
 pub fn round(bench: &mut Bench, brokers: &mut [BrokerUnderTest], round: u32) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::bench::{Bench, MeasureError};
 use crate::plan::{FETCHES, FetchRow};
 use crate::results::Metric;
-use crate::section::load::{BrokerUnderTest, sync_page_cache};
+use crate::under_test::{BrokerUnderTest, sync_page_cache};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(120);
 

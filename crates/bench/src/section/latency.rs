@@ -10,7 +10,7 @@ use crate::client::Fields;
 use crate::plan::{LATENCY_ALL, LATENCY_ONE};
 use crate::process::ToolError;
 use crate::results::Metric;
-use crate::section::load::{BrokerUnderTest, sync_page_cache};
+use crate::under_test::{BrokerUnderTest, sync_page_cache};
 
 /// Runs the benchmark with `acks=1` and `acks=all` against every broker.
 pub fn round(bench: &mut Bench, brokers: &mut [BrokerUnderTest], round: u32) {

@@ -19,7 +19,7 @@ const PING_PONGS: usize = 20_000;
 
 /// Measures fsync rate, loopback round-trip time and maximum client throughput.
 pub fn round(bench: &mut Bench) {
-    crate::section::load::sync_page_cache();
+    crate::under_test::sync_page_cache();
     let sync = sync_rate(&bench.tools.root().join("sync.probe"));
     record_baseline(bench, SYNC_RATE, sync);
     let ping = ping_pong();

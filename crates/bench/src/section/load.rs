@@ -3,65 +3,16 @@
 
 use std::time::{Duration, Instant};
 
-use crate::bench::{Bench, MeasureError};
-use crate::broker::{BrokerProcess, NodeSetup};
+use crate::bench::Bench;
+use crate::broker::NodeSetup;
 use crate::plan::{IDLE, Section};
 use crate::results::Metric;
 use crate::section::{commits, fetches, latency, limits, produce, window};
-use crate::subject::{Broker, Subject};
+use crate::subject::Subject;
+use crate::under_test::{BrokerUnderTest, sync_page_cache};
 
 /// Time over which the CPU usage of an idle broker is measured.
 const IDLE_SAMPLE_DURATION: Duration = Duration::from_secs(3);
-/// Timeout for creating or deleting topics.
-const TOPIC_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// A running broker and the topics created on it in the current round.
-pub struct BrokerUnderTest {
-    pub process: BrokerProcess,
-    topics: Vec<String>,
-}
-
-impl BrokerUnderTest {
-    /// Creates a topic with an optional `KEY=VALUE` config and returns its name. [`BrokerUnderTest::delete_topics`]
-    /// deletes it at the end of the round.
-    pub fn create_topic(
-        &mut self,
-        bench: &Bench,
-        name: &str,
-        partitions: u32,
-        setting: Option<&str>,
-    ) -> Result<String, MeasureError> {
-        let (bootstrap, partitions) = (self.process.bootstrap(), partitions.to_string());
-        let mut args = vec!["create", &bootstrap, name, "1", &partitions, "1", "1"];
-        args.extend(setting);
-        let output = bench.client.probe(&args, TOPIC_TIMEOUT)?;
-        if !output.complete {
-            return Err(MeasureError::Incomplete { line: output.fields.line().to_owned() });
-        }
-        let topic = format!("{name}-0");
-        self.topics.push(topic.clone());
-        Ok(topic)
-    }
-
-    /// Deletes the topics created in this round, so that every round starts with the same memory and disk usage.
-    fn delete_topics(&mut self, bench: &mut Bench) {
-        let bootstrap = self.process.bootstrap();
-        let topics = std::mem::take(&mut self.topics);
-        if topics.is_empty() {
-            return;
-        }
-        let mut args = vec!["delete", bootstrap.as_str()];
-        args.extend(topics.iter().map(String::as_str));
-        let subject = self.process.broker();
-        match bench.client.probe(&args, TOPIC_TIMEOUT) {
-            Ok(output) if output.complete => {}
-            Ok(output) => {
-                bench.results.add_failure(format!("{subject}: failed to delete topics: {}", output.fields.line()))
-            }
-            Err(error) => bench.results.add_failure(format!("{subject}: failed to delete topics: {error}")),
-        }
-    }
-}
 
 /// Starts the brokers, runs the warm-up and measured rounds, and stops the brokers.
 pub fn run(bench: &mut Bench) {
@@ -81,7 +32,7 @@ fn launch_all(bench: &mut Bench) -> (Vec<NodeSetup>, Vec<BrokerUnderTest>) {
         match launched {
             Ok((setup, process)) => {
                 setups.push(setup);
-                brokers.push(BrokerUnderTest { process, topics: Vec::new() });
+                brokers.push(BrokerUnderTest::new(process));
             }
             Err(error) => bench.results.add_failure(error.to_string()),
         }
@@ -155,15 +106,4 @@ fn stop_all(bench: &mut Bench, brokers: Vec<BrokerUnderTest>) {
             bench.results.add_failure(format!("{subject} did not exit after SIGTERM and was killed"));
         }
     }
-}
-
-/// Writes all dirty pages to disk, so that writeback from an earlier benchmark does not slow down the next one.
-pub fn sync_page_cache() {
-    rustix::fs::sync();
-}
-
-/// Returns the label under which results with `flush.messages=1` are reported, or `None` if `broker` is not Apache
-/// Kafka.
-pub fn flush_subject_for(broker: Broker) -> Option<Subject> {
-    (broker == Broker::Kafka).then_some(Subject::KafkaFlush)
 }

@@ -6,8 +6,8 @@ use crate::bench::{Bench, MeasureError};
 use crate::broker::{BrokerProcess, NodeSetup};
 use crate::plan::{START_CLEAN, START_KILLED};
 use crate::results::Metric;
-use crate::section::load::sync_page_cache;
 use crate::section::start::{first_ack, stop};
+use crate::under_test::sync_page_cache;
 
 const FILL_TIMEOUT: Duration = Duration::from_secs(1800);
 

@@ -8,8 +8,8 @@ use crate::broker::Target;
 use crate::client::{Fields, ProbeOutput, ProduceParams, ProduceStats};
 use crate::plan::{PRODUCE, ProduceRow};
 use crate::results::Metric;
-use crate::section::load::{BrokerUnderTest, sync_page_cache};
 use crate::subject::Subject;
+use crate::under_test::{BrokerUnderTest, sync_page_cache};
 
 /// Maximum time to read the produced records back. The benchmark client times out much earlier if the broker stops
 /// responding.

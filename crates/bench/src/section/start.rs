@@ -7,8 +7,8 @@ use crate::bench::{Bench, MeasureError};
 use crate::broker::{BrokerProcess, NodeSetup};
 use crate::plan::{START_EMPTY, START_TOPICS};
 use crate::results::Metric;
-use crate::section::load::sync_page_cache;
 use crate::subject::Broker;
+use crate::under_test::sync_page_cache;
 
 /// Time that a newly started broker stays idle before its memory usage is read.
 pub const IDLE_DELAY: Duration = Duration::from_secs(1);

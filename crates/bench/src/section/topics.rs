@@ -6,9 +6,9 @@ use crate::bench::{Bench, MeasureError};
 use crate::broker::{BrokerProcess, NodeSetup};
 use crate::plan::{CREATE_BATCH, CREATE_SINGLE, MANY_CREATE, MANY_CREATE_FEW, MANY_METADATA, METADATA};
 use crate::results::Metric;
-use crate::section::load::sync_page_cache;
 use crate::section::start::stop;
 use crate::subject::Broker;
+use crate::under_test::sync_page_cache;
 
 const CREATE_TIMEOUT: Duration = Duration::from_secs(900);
 const METADATA_TIMEOUT: Duration = Duration::from_secs(180);

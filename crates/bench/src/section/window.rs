@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::bench::{Bench, MeasureError};
 use crate::plan::{WINDOWS, WindowRow};
 use crate::results::Metric;
-use crate::section::load::{BrokerUnderTest, flush_subject_for, sync_page_cache};
 use crate::section::produce::read_back;
+use crate::under_test::{BrokerUnderTest, flush_subject_for, sync_page_cache};
 
 /// The topic config that makes Apache Kafka fsync before it acknowledges a write.
 pub const FLUSH_EVERY_MESSAGE: &str = "flush.messages=1";
