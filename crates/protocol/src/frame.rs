@@ -95,6 +95,9 @@ pub fn parse_request(frame: Bytes) -> Result<Frame, FrameError> {
     parse(frame, DecodeLimits { fields: MAX_FIELDS, string_bytes: usize::MAX })
 }
 
+/// The size in bytes above which [`parse_small_request`] accepts no frame of any API.
+pub const MAX_SMALL_REQUEST_BYTES: usize = 8 << 20;
+
 /// Parses a request frame like [`parse_request`], but only if that is quick and the request is small enough to handle
 /// in a few milliseconds. Returns `None` if the request is large or invalid.
 pub fn parse_small_request(frame: Bytes) -> Option<Frame> {
@@ -103,7 +106,7 @@ pub fn parse_small_request(frame: Bytes) -> Option<Frame> {
     // The limit on strings exists because handlers may compare a topic name once for each of its partitions.
     const STRING_BYTES: usize = 4_096;
     let (max_bytes, fields) = match api_key(&frame)? {
-        PRODUCE | FETCH => (8 << 20, 32_768),
+        PRODUCE | FETCH => (MAX_SMALL_REQUEST_BYTES, 32_768),
         _ => (256 << 10, 4_096),
     };
     (frame.len() <= max_bytes).then(|| parse(frame, DecodeLimits { fields, string_bytes: STRING_BYTES }).ok())?

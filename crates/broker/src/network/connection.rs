@@ -4,7 +4,8 @@
 //! closes the connection if the client is idle or ties up memory that other connections need.
 //!
 //! Each connection is one task. On a TLS or SASL client listener, the task starts on the handshake thread and moves to
-//! a worker after authentication. A connection that carries inter-node requests runs on the control thread.
+//! a worker after authentication. A connection that carries inter-node requests runs on the control thread, and one
+//! that carries a very large request runs on a bulk thread until it has sent the response.
 
 use std::future::{Future, pending, poll_fn};
 use std::io;
@@ -171,14 +172,25 @@ impl Connection {
     fn proper_thread(&self) -> Thread {
         let is_authenticated = || self.authentication.as_ref().is_none_or(|sasl| sasl.is_authenticated());
         match self.thread {
+            _ if self.is_node && !self.is_client => Thread::Control,
+            Thread::Worker | Thread::Bulk if self.has_large_request() => Thread::Bulk,
+            Thread::Bulk => Thread::Worker,
             _ if self.is_client => Thread::Worker,
-            _ if self.is_node => Thread::Control,
             // A client can imitate the first bytes of a node. A real node moves back at its first inter-node request.
             Thread::Control if self.input.buffered_bytes() > MAX_UNIDENTIFIED_BYTES && is_authenticated() => {
                 Thread::Worker
             }
             Thread::Handshake if is_authenticated() => Thread::Worker,
             thread => thread,
+        }
+    }
+
+    /// Returns whether the next request, or else the one in progress, is so large that allocating, filling and freeing
+    /// its buffers would delay the other connections of a worker.
+    fn has_large_request(&self) -> bool {
+        match self.requests.next_waiting().map(Bytes::len).or_else(|| self.input.frame_size()) {
+            Some(bytes) => bytes > frame::MAX_SMALL_REQUEST_BYTES,
+            None => self.thread == Thread::Bulk && !(self.requests.is_empty() && self.output.is_empty()),
         }
     }
 
@@ -550,7 +562,7 @@ impl Connection {
             self.is_client = true;
             return true;
         }
-        if self.is_client && self.thread != Thread::Worker {
+        if self.is_client && self.thread != self.proper_thread() {
             return false;
         }
         let Some(frame) = self.requests.pop_startable(self.origin.has_pending_effects.load(Ordering::Acquire)) else {
@@ -623,7 +635,7 @@ impl Connection {
         let config = self.network.settings.config();
         frame::has_client_id(frame, NODE_CLIENT_ID)
             && self.network.peers.has_metadata()
-            && is_node(&config, &self.network.peers.image(), &config.inter_broker.brokers, &self.origin)
+            && is_node(&config, &self.network.peers.acl_image(), &config.inter_broker.brokers, &self.origin)
     }
 
     /// Handles an inter-node request, or closes the connection if the peer is not authorized as a node.
@@ -631,7 +643,7 @@ impl Connection {
         let config = self.network.settings.config();
         let listener = &config.inter_broker.controllers;
         let are_acls_known = config.authorizer.is_none() || self.network.peers.has_metadata();
-        if !is_node(&config, &self.network.peers.image(), listener, &self.origin) {
+        if !is_node(&config, &self.network.peers.acl_image(), listener, &self.origin) {
             let reason = self.network.audit.log_node_impersonation(&self.origin, listener);
             return PendingResponse::Ready(Reply::Close(reason).into());
         }

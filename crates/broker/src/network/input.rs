@@ -118,6 +118,11 @@ impl FrameReader {
         self.filled
     }
 
+    /// Returns the announced size of the current partial frame in bytes, or `None` if it is unknown or invalid.
+    pub(crate) fn frame_size(&self) -> Option<usize> {
+        self.parse_frame_size(self.data()).ok()?.map(|size| size - LENGTH_PREFIX_BYTES)
+    }
+
     fn data(&self) -> &[u8] {
         self.block.as_ref().map_or(&[], |block| &block.as_ref()[..self.filled])
     }

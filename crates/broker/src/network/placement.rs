@@ -31,6 +31,8 @@ pub(super) enum Thread {
     Worker,
     /// The thread that runs Raft and the controller, which handles inter-node requests.
     Control,
+    /// A low-priority thread, which reads a very large request and writes its response.
+    Bulk,
 }
 
 impl Thread {
@@ -39,6 +41,7 @@ impl Thread {
             Thread::Handshake => tasks.spawn_handshake(future),
             Thread::Worker => tasks.spawn_on(connection_id as usize, future),
             Thread::Control => tasks.spawn_control(future),
+            Thread::Bulk => tasks.spawn_bulk(future),
         }
     }
 }
