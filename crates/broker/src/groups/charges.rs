@@ -3,7 +3,7 @@
 //! A group consists of parts: one for each member, and one for the rest, such as the assignments. After an operation,
 //! its sender is charged for the bytes by which the parts have grown. A rejected request therefore costs nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use crate::budget::{Budget, Charge, OverBudget, Owner};
@@ -14,8 +14,7 @@ const SHARED_PART: &str = "";
 /// The charges of one group to the members budget.
 pub(super) struct GroupCharges {
     budget: Arc<Budget>,
-    /// The charges for each part, with one for each owner. The owner that added to the part last is at the end.
-    parts: BTreeMap<String, Vec<Charge>>,
+    parts: HashMap<String, Part>,
     /// The estimated growth of the current operation, charged to its sender.
     reserved: Option<Charge>,
     /// The owner with the largest share. The group's record names it, so it pays for a group that is loaded again.
@@ -24,9 +23,16 @@ pub(super) struct GroupCharges {
     pub(super) last_owner: Owner,
 }
 
+#[derive(Default)]
+struct Part {
+    bytes: u64,
+    /// One charge for each owner. The owner that added to the part last is at the end.
+    charges: Vec<Charge>,
+}
+
 impl GroupCharges {
     pub(super) fn new(budget: &Arc<Budget>, owner: Owner) -> Self {
-        let (budget, parts) = (budget.clone(), BTreeMap::new());
+        let (budget, parts) = (budget.clone(), HashMap::new());
         GroupCharges { budget, parts, reserved: None, main_owner: owner.clone(), last_owner: owner }
     }
 
@@ -39,6 +45,17 @@ impl GroupCharges {
         self.reserved.insert(Charge::new(&self.budget, owner.clone())).grow(group_id, bytes, limit)
     }
 
+    /// Records the sender of an operation that does not make the group larger. It may still rename a member, whose part
+    /// then counts as new.
+    pub(super) fn set_sender(&mut self, owner: &Owner) {
+        self.reserved = Some(Charge::new(&self.budget, owner.clone()));
+    }
+
+    /// Ends an operation that has changed no size.
+    pub(super) fn cancel(&mut self) {
+        self.reserved = None;
+    }
+
     pub(super) fn clear(&mut self) {
         self.parts.clear();
         self.reserved = None;
@@ -49,17 +66,16 @@ impl GroupCharges {
         let reserved = self.reserved.take();
         let sender = reserved.as_ref().map(Charge::owner);
         let shared_bytes = total_bytes.saturating_sub(members.iter().map(|(_, bytes)| bytes).sum());
-        let mut sizes = BTreeMap::from([(SHARED_PART, shared_bytes as u64)]);
-        for &(name, bytes) in members {
-            *sizes.entry(name).or_default() += bytes as u64;
-        }
-        self.parts.retain(|name, _| sizes.contains_key(name.as_str()));
-        for (name, bytes) in sizes {
-            let charged_bytes: u64 = self.parts.get(name).into_iter().flatten().map(Charge::bytes).sum();
-            if bytes == charged_bytes {
-                continue;
+        self.parts.values_mut().for_each(|part| part.bytes = 0);
+        for &(name, bytes) in members.iter().chain([&(SHARED_PART, shared_bytes)]) {
+            match self.parts.get_mut(name) {
+                Some(part) => part.bytes += bytes as u64,
+                None => self.parts.entry(name.to_owned()).or_default().bytes = bytes as u64,
             }
-            let charges = self.parts.entry(name.to_owned()).or_default();
+        }
+        self.parts.retain(|_, part| part.bytes > 0);
+        for Part { bytes, charges } in self.parts.values_mut() {
+            let (bytes, charged_bytes) = (*bytes, charges.iter().map(Charge::bytes).sum::<u64>());
             if bytes > charged_bytes {
                 let owner = sender.or(charges.last().map(Charge::owner)).unwrap_or(&self.last_owner).clone();
                 let existing = charges.iter().position(|charge| *charge.owner() == owner);
@@ -69,7 +85,7 @@ impl GroupCharges {
                 if let Some(sender) = sender {
                     self.last_owner = sender.clone();
                 }
-            } else {
+            } else if bytes < charged_bytes {
                 // The latest additions are released first.
                 let mut remaining_bytes = bytes;
                 charges.retain_mut(|charge| {
@@ -80,7 +96,7 @@ impl GroupCharges {
             }
         }
         let mut shares: BTreeMap<&Owner, u64> = BTreeMap::new();
-        for charge in self.parts.values().flatten().filter(|charge| !charge.owner().is_empty()) {
+        for charge in self.parts.values().flat_map(|part| &part.charges).filter(|charge| !charge.owner().is_empty()) {
             *shares.entry(charge.owner()).or_default() += charge.bytes();
         }
         if let Some((owner, _)) = shares.into_iter().max_by_key(|(_, bytes)| *bytes).filter(|_| !members.is_empty()) {

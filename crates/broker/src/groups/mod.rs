@@ -244,6 +244,7 @@ impl Groups {
         protocol_type: Option<&str>,
     ) -> Result<(), OverBudget> {
         if growth.bytes == 0 {
+            state.charges.set_sender(owner);
             return Ok(());
         }
         // Subscriptions and assignments vary in size, so existing members need some headroom to rebalance.
@@ -417,6 +418,7 @@ impl Groups {
         if std::mem::take(&mut state.is_resized) && !state.is_unloaded {
             state.update_charge(&loaded.id);
         }
+        state.charges.cancel();
         if out.store.is_some() {
             state.to_store = out.store;
         }

@@ -108,6 +108,12 @@ fn principal_is_charged_only_for_what_it_adds_to_a_shared_group() {
         assert_eq!(used_bytes(), 0, "a rejected request should cost nothing");
         assert!(groups.consumer_heartbeat(GROUP, &small, join_request("b"), true, all()).await.is_ok());
         assert!((1..10_000).contains(&used_bytes()), "the other principal's member should not be charged");
+        for instance_id in ["one", "two"] {
+            let (client_id, instance_id) = ("c".repeat(20_000), Some(instance_id.to_owned()));
+            let renamed = Heartbeat { client_id, instance_id, ..join_request("a") };
+            assert!(groups.consumer_heartbeat(GROUP, &large, renamed, true, all()).await.is_ok());
+            assert!(used_bytes() < 10_000, "a new instance ID should not move the member to another principal");
+        }
         let image = api.controller.image();
         let stored = image.group(GROUP).and_then(|group| group.membership_charge(GROUP));
         assert_eq!(stored.map(|(owner, _)| owner), Some("User:large"));
