@@ -45,8 +45,7 @@ struct CachedSession {
     owner: SessionOwner,
     /// The principal or IP address whose share of the cache includes this session.
     charged_to: Owner,
-    /// The number of partitions, which is also known while a fetch is using them.
-    size: usize,
+    reservation: Arc<Reservation>,
     epoch: i32,
     by_topic_id: bool,
     /// Whether the session belongs to a follower.
@@ -56,6 +55,9 @@ struct CachedSession {
     /// The time of last use, in monotonic milliseconds.
     last_used_ms: u64,
 }
+
+/// The empty reservation of a session that is being created, and the number of its partitions.
+type NewSession<'a> = (&'a Reservation, usize);
 
 type SessionsById = BTreeMap<i32, Arc<Mutex<CachedSession>>>;
 
@@ -84,6 +86,42 @@ impl PartitionBudget {
 
     fn release(&self, count: usize) {
         self.0.fetch_sub(count, Ordering::Relaxed);
+    }
+}
+
+/// The partitions that one session has reserved in the [`PartitionBudget`]. The cache can release them while a fetch is
+/// using the session.
+pub(super) struct Reservation {
+    budget: Arc<PartitionBudget>,
+    /// The number of partitions, or `None` after they have been released.
+    count: Mutex<Option<usize>>,
+}
+
+impl Reservation {
+    fn len(&self) -> usize {
+        self.count.lock().unwrap_or(0)
+    }
+
+    fn try_grow(&self, added: usize) -> bool {
+        self.count.lock().as_mut().filter(|_| self.budget.try_reserve(added)).map(|count| *count += added).is_some()
+    }
+
+    /// Releases one partition.
+    fn shrink(&self) {
+        if let Some(count) = self.count.lock().as_mut() {
+            *count -= 1;
+            self.budget.release(1);
+        }
+    }
+
+    fn release(&self) {
+        self.budget.release(self.count.lock().take().unwrap_or(0));
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.release();
     }
 }
 
@@ -186,7 +224,6 @@ impl FetchSessions {
         let targets = session.targets.take().ok_or(ErrorCode::InvalidFetchSessionEpoch)?;
         session.epoch = next_epoch(epoch);
         session.last_used_ms = now_ms;
-        let size = session.size;
         drop(session);
         let mut open = OpenSession { id, session: shared, targets };
         if !open.targets.update(request) {
@@ -194,9 +231,6 @@ impl FetchSessions {
             // The session exceeded a limit on its partition count or topic name length. The client falls back to a full
             // fetch, which gets a new session only if it is within the limits.
             return Err(ErrorCode::FetchSessionIdNotFound);
-        }
-        if open.targets.len() != size {
-            open.session.lock().size = open.targets.len();
         }
         Ok(open)
     }
@@ -227,11 +261,14 @@ impl FetchSessions {
         // Evicted sessions are dropped after the lock is released, because every fetch needs that lock.
         let mut evicted = Vec::new();
         let mut by_id = self.by_id.lock();
-        if !self.reserve_or_evict(&mut by_id, &mut targets, is_privileged, now_ms, &mut evicted)
-            && !self.reserve_from_largest_share(&mut by_id, &mut targets, &charged_to, &mut evicted)
+        let reservation = Arc::new(Reservation { budget: self.budget.clone(), count: Mutex::new(Some(0)) });
+        let new = (&*reservation, targets.len());
+        if !self.reserve_or_evict(&mut by_id, new, is_privileged, now_ms, &mut evicted)
+            && !self.reserve_from_largest_share(&mut by_id, new, &charged_to, &mut evicted)
         {
             return 0;
         }
+        targets.reservation = Some(reservation.clone());
         let id = loop {
             let id = (self.random.next_u64() & 0x7fff_ffff) as i32;
             if id != 0 && !by_id.contains_key(&id) {
@@ -241,7 +278,7 @@ impl FetchSessions {
         let session = CachedSession {
             owner,
             charged_to,
-            size: targets.len(),
+            reservation,
             epoch: next_epoch(INITIAL_EPOCH),
             by_topic_id,
             is_privileged,
@@ -258,26 +295,27 @@ impl FetchSessions {
     fn reserve_or_evict(
         &self,
         by_id: &mut SessionsById,
-        new: &mut Targets,
+        new: NewSession<'_>,
         is_privileged: bool,
         now_ms: u64,
         evicted: &mut Vec<Arc<Mutex<CachedSession>>>,
     ) -> bool {
-        if by_id.len() < self.max_sessions && new.reserve_budget(&self.budget) {
+        if by_id.len() < self.max_sessions && new.0.try_grow(new.1) {
             return true;
         }
-        // Evicting a session that a fetch is using would free nothing until that fetch completes.
+        // A session that a fetch is using is not idle, however long ago that fetch started.
         let idle = by_id.iter().filter(|(_, session)| Arc::strong_count(session) == 1);
         let evictable = idle.filter_map(|(&id, session)| {
             let session = session.lock();
             let is_old = now_ms.saturating_sub(session.last_used_ms) >= MIN_EVICTION_MS;
-            (is_old || is_privileged && !session.is_privileged).then(|| (session.last_used_ms, id, session.size))
+            (is_old || is_privileged && !session.is_privileged)
+                .then(|| (session.last_used_ms, id, session.reservation.len()))
         });
         let mut unused: Vec<_> = evictable.collect();
         unused.sort_unstable();
         let available_after_eviction =
             self.budget.available() + unused.iter().map(|candidate| candidate.2).sum::<usize>();
-        if by_id.len() - unused.len() >= self.max_sessions || available_after_eviction < new.len() {
+        if by_id.len() - unused.len() >= self.max_sessions || available_after_eviction < new.1 {
             return false;
         }
         unused.into_iter().any(|(_, id, _)| self.evict_and_reserve(by_id, id, new, evicted))
@@ -288,7 +326,7 @@ impl FetchSessions {
     fn reserve_from_largest_share(
         &self,
         by_id: &mut SessionsById,
-        new: &mut Targets,
+        new: NewSession<'_>,
         charged_to: &Owner,
         evicted: &mut Vec<Arc<Mutex<CachedSession>>>,
     ) -> bool {
@@ -299,17 +337,16 @@ impl FetchSessions {
             let session = session.lock();
             if !session.is_privileged {
                 let (share, sessions) = shares.entry(session.charged_to.clone()).or_default();
-                *share += weight(session.size);
-                sessions.push((session.last_used_ms, id, weight(session.size)));
+                *share += weight(session.reservation.len());
+                sessions.push((session.last_used_ms, id, weight(session.reservation.len())));
             }
         }
-        let needed = weight(new.len());
+        let needed = weight(new.1);
         let own_share = shares.remove(charged_to).map_or(0, |(share, _)| share) + needed;
         let Some((share, mut sessions)) = shares.into_values().max_by_key(|(share, _)| *share) else { return false };
         sessions.sort_unstable();
         let mut freed = 0;
-        // Sessions that a fetch is using are evicted too, because a client can keep its sessions busy. Their partitions
-        // become available only to a later request.
+        // Sessions that a fetch is using are evicted too, because a client can keep its sessions busy.
         for (_, id, session_weight) in sessions {
             if freed < needed && share - freed - session_weight >= own_share {
                 freed += session_weight;
@@ -326,14 +363,14 @@ impl FetchSessions {
         &self,
         by_id: &mut SessionsById,
         id: i32,
-        new: &mut Targets,
+        new: NewSession<'_>,
         evicted: &mut Vec<Arc<Mutex<CachedSession>>>,
     ) -> bool {
         if let Some(session) = by_id.remove(&id) {
-            session.lock().targets.iter_mut().for_each(Targets::release_budget);
+            session.lock().reservation.release();
             evicted.push(session);
         }
-        by_id.len() < self.max_sessions && new.reserve_budget(&self.budget)
+        by_id.len() < self.max_sessions && new.0.try_grow(new.1)
     }
 }
 

@@ -8,7 +8,7 @@ use chronik_protocol::messages::TopicName as WireTopicName;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchRequest};
 use chronik_protocol::types::MAX_TOPIC_NAME;
 
-use super::{MAX_PARTITIONS, PartitionBudget};
+use super::{MAX_PARTITIONS, Reservation};
 use crate::handlers::wire_name;
 use crate::partitions::{Waiter, Watch};
 
@@ -62,9 +62,8 @@ pub(crate) struct Targets {
     /// response.
     pending: BTreeSet<u64>,
     waiter: Arc<Waiter>,
-    /// The broker-wide count of partitions in fetch sessions, which includes these partitions. `None` if they are not
-    /// part of a cached session.
-    budget: Option<Arc<PartitionBudget>>,
+    /// The session's part of the broker-wide limit on partitions. `None` if they are not part of a cached session.
+    pub(super) reservation: Option<Arc<Reservation>>,
 }
 
 impl Targets {
@@ -169,8 +168,8 @@ impl Targets {
 
     fn try_add(&mut self, target: Target) -> bool {
         let may_exist = target.name.len() <= MAX_TOPIC_NAME;
-        let try_reserve = |budget: &Arc<PartitionBudget>| budget.try_reserve(1);
-        let fits = may_exist && self.len() < MAX_PARTITIONS && self.budget.as_ref().is_some_and(try_reserve);
+        let try_reserve = || self.reservation.as_ref().is_some_and(|reservation| reservation.try_grow(1));
+        let fits = may_exist && self.len() < MAX_PARTITIONS && try_reserve();
         if fits {
             self.add(target);
         }
@@ -183,7 +182,7 @@ impl Targets {
                 let key = TargetKey { topic_id: topic.topic_id, topic: topic.topic.clone(), index };
                 if let Some(&position) = self.positions.get(&key) {
                     self.remove(position);
-                    self.budget.iter().for_each(|budget| budget.release(1));
+                    self.reservation.iter().for_each(|reservation| reservation.shrink());
                 }
             }
         }
@@ -193,28 +192,6 @@ impl Targets {
     pub(super) fn is_cacheable(&self) -> bool {
         let may_exist = |target: &Target| target.name.len() <= MAX_TOPIC_NAME;
         (1..=MAX_PARTITIONS).contains(&self.len()) && self.by_position.values().all(may_exist)
-    }
-
-    /// Counts all of these partitions in `budget`, the broker-wide limit on partitions in fetch sessions. Returns false
-    /// if they do not fit.
-    pub(super) fn reserve_budget(&mut self, budget: &Arc<PartitionBudget>) -> bool {
-        let fits = budget.try_reserve(self.len());
-        if fits {
-            self.budget = Some(budget.clone());
-        }
-        fits
-    }
-
-    pub(super) fn release_budget(&mut self) {
-        if let Some(budget) = self.budget.take() {
-            budget.release(self.len());
-        }
-    }
-}
-
-impl Drop for Targets {
-    fn drop(&mut self) {
-        self.release_budget();
     }
 }
 

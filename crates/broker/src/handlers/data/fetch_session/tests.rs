@@ -370,3 +370,17 @@ fn full_cache_is_shared_equally_between_principals() {
         assert_eq!(["User:alice", "User:bob", "User:alice"].map(fill), [5, 2, 0]);
     }
 }
+
+#[test]
+fn busy_sessions_cannot_keep_other_principals_out() {
+    let sessions = FetchSessions::new(1_000, Random::from_seed(1));
+    let full_fetch = request(0, 0, &(0..MAX_PARTITIONS as i32).collect::<Vec<_>>(), &[]);
+    let create =
+        |user: &str| sessions.create(owner(), user.into(), Targets::from_request(&full_fetch), false, false, 0);
+    let park = |id| sessions.begin(&owner(), request(id, 1, &[], &[]), false, 0).expect("the session should exist");
+    let parked: Vec<_> = (0..5).map(|_| park(create("User:alice"))).collect();
+    assert_ne!(create("User:bob"), 0);
+    assert_eq!(sessions.len(), 5, "only one session should be evicted");
+    drop(parked);
+    assert_eq!(sessions.cached_partitions(), MAX_TOTAL_PARTITIONS);
+}
