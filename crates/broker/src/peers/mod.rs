@@ -97,7 +97,7 @@ pub(crate) struct Peers {
     /// The identity and cluster state that this node reports when another node asks for them. `None` until startup has
     /// determined them.
     discovery_info: watch::Sender<Option<DiscoveryInfo>>,
-    /// The locally stored metadata, which is used until `log` is set. `None` until startup has loaded it.
+    /// The locally stored metadata, which is used until `log` has caught up with it. `None` until startup has loaded it.
     stored_image: watch::Sender<Option<Arc<Image>>>,
     log: OnceLock<Arc<LocalLog>>,
     controller: OnceLock<ControllerHandle>,
@@ -185,11 +185,18 @@ impl Peers {
         dialer.principal(&config.listeners[listener]).ok()
     }
 
-    /// Returns the latest local metadata image. It is empty until [`Peers::has_metadata`] is true.
-    pub(crate) fn image(&self) -> Arc<Image> {
-        // This is borrowed first, because `set_log` releases the stored image after it has set the log.
-        let stored = self.stored_image.borrow();
-        self.log.get().map(|log| log.image()).or_else(|| stored.clone()).unwrap_or_default()
+    /// Returns the metadata whose ACLs apply to inter-node requests. It is empty until [`Peers::has_metadata`] is true.
+    ///
+    /// After a crash, a node learns from the leader which of its last entries are committed. Until then, it uses the
+    /// ACLs of all stored entries, so that a restart does not undo a recent DENY ACL.
+    pub(crate) fn acl_image(&self) -> Arc<Image> {
+        let stored = self.stored_image.borrow().clone().unwrap_or_default();
+        let is_newer = |image: &Arc<Image>| (image.epoch(), image.offset()) >= (stored.epoch(), stored.offset());
+        let Some(latest) = self.log.get().map(|log| log.image()).filter(is_newer) else { return stored };
+        if stored.offset() >= 0 {
+            self.set_stored_image(Image::default());
+        }
+        latest
     }
 
     /// Sets the metadata that this node has loaded from its disk.
@@ -206,7 +213,7 @@ impl Peers {
     pub(crate) async fn loaded_image(&self) -> Arc<Image> {
         // The wait cannot fail, because `self` holds the sender.
         let _ = self.stored_image.subscribe().wait_for(Option::is_some).await;
-        self.image()
+        self.acl_image()
     }
 
     /// Sets this node's response to discovery requests, which other nodes send to learn its identity and cluster
@@ -221,7 +228,6 @@ impl Peers {
         // Setting these cells cannot fail, because this function is called only once: a broker has one metadata log and
         // one controller handle.
         let _ = (self.log.set(log.clone()), self.controller.set(controller));
-        self.set_stored_image(Image::default());
         self.env.tasks.spawn_control(Box::pin(self.clone().poll_while_unreachable(log.clone())));
         self.env.tasks.spawn_control(Box::pin(self.clone().prefetch_addresses(log)));
     }
@@ -313,7 +319,7 @@ impl Peers {
     }
 
     fn address(&self, member: &QuorumMember) -> HostPort {
-        let image_offset = self.image().offset();
+        let image_offset = self.log.get().map_or(-1, |log| log.image().offset());
         self.reported_addresses.lock().of(member, image_offset)
     }
 

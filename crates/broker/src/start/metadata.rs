@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use chronik_config::{BrokerConfig, HostPort};
 use chronik_env::Env;
+use chronik_metadata::Image;
 use chronik_metadata::controller::ControllerConfig;
 use chronik_metadata::request::Activate;
 use chronik_protocol::Uuid;
@@ -138,7 +139,7 @@ pub(super) async fn open(
     // The metadata log was durable below this offset when the broker last wrote its checkpoint files.
     let recovery_point = checkpoints.get(META, 0).recovery_point;
     let (opened, has_lost_log) = open_log(env, config, dir, peers, &seeds, recovery_point).await?;
-    peers.set_stored_image(opened.image().clone());
+    peers.set_stored_image(if config.authorizer.is_some() { opened.uncommitted_image()? } else { Image::default() });
     if opened.image().quorum().nth(1).is_some()
         && let Some(principal) =
             locked_out_principal(config, opened.image().acls(), &|listener| peers.principal_on(config, listener))

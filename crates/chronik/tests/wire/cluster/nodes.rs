@@ -240,10 +240,15 @@ impl Nodes {
         self.await_ready();
     }
 
-    /// Starts one node and waits until all running nodes are ready.
-    pub fn start_one(&mut self, id: i32) {
+    /// Starts one node without waiting for it.
+    pub fn launch(&mut self, id: i32) {
         let settings = self.settings;
         self.node_mut(id).start(settings);
+    }
+
+    /// Starts one node and waits until all running nodes are ready.
+    pub fn start_one(&mut self, id: i32) {
+        self.launch(id);
         self.await_ready();
     }
 

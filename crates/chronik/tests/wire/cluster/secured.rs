@@ -152,3 +152,38 @@ fn stored_acls_that_lock_out_the_nodes_abort_startup() {
     assert_eq!(code, Some(78), "{output}");
     assert!(output.contains("add User:ANONYMOUS to super.users on all nodes"), "{output}");
 }
+
+/// A node stores the commit offset only occasionally, so after a crash it does not know that the ACL is committed.
+#[test]
+#[cfg(target_os = "linux")]
+fn deny_acl_applies_to_inter_node_requests_after_a_crash() {
+    use std::io::Read;
+    use std::net::SocketAddr;
+
+    use chronik_protocol::peer::{PeerRequest, PeerRequestType};
+    use socket2::{Domain, Socket, Type};
+
+    const DENIED: &str = "127.0.0.2";
+    let mut nodes = Nodes::start(2, &[AUTHORIZER, ALLOW_BY_DEFAULT]);
+    run(&nodes, 0, &["acl", "add", "all", "--cluster", "--allow", "ANONYMOUS"], "");
+    run(&nodes, 0, &["acl", "add", "cluster-action", "--cluster", "--deny", "ANONYMOUS", "--host", DENIED], "");
+    run(&nodes, 0, &["topic", "create", "t", "--replication-factor", "2"], "");
+    run(&nodes, 0, &["produce", "t"], "replicated\n");
+    nodes.ids().for_each(|id| nodes.kill(id));
+    nodes.launch(1);
+    let (correlation_id, cluster_id, request_type) = (1, String::new(), PeerRequestType::Discovery);
+    let request =
+        PeerRequest { correlation_id, cluster_id, request_type, link: 1, connection: 1, body: Vec::new().into() };
+    let is_answered = |source: &str| {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        socket.bind(&SocketAddr::new(source.parse().expect("the address is valid"), 0).into())?;
+        socket.connect(&nodes.address(1).into())?;
+        socket.send(&request.encode())?;
+        (&socket).read(&mut [0]).map(|received| received == 1)
+    };
+    eventually("the node answers another node", || match is_answered("127.0.0.1") {
+        Ok(true) => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    assert!(!is_answered(DENIED).expect("the node should close the connection"));
+}

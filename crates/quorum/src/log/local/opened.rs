@@ -127,6 +127,18 @@ impl OpenedLog {
         &self.recovered.image
     }
 
+    /// Returns the metadata image of all entries, including those that are not known to be committed.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OpenError::Batch`] if an entry cannot be decoded.
+    pub fn uncommitted_image(&self) -> Result<Image, OpenError> {
+        let (mut image, committed) = (self.image().clone(), self.image().offset());
+        let entries = self.recovered.restored.iter().flat_map(|restored| &restored.entries);
+        disk::apply(&self.location, &mut image, entries.filter(|entry| entry.offset > committed))?;
+        Ok(image)
+    }
+
     /// Returns the report of the log recovery, such as the number of bytes truncated.
     pub fn recovery(&self) -> &RecoveryReport {
         &self.recovered.recovery

@@ -124,7 +124,7 @@ pub(crate) fn open(
 }
 
 /// Applies metadata log entries to `image`. They must start at the offset after the last one that `image` contains.
-pub(super) fn apply<'a>(
+pub(crate) fn apply<'a>(
     location: &LogLocation,
     image: &mut Image,
     entries: impl Iterator<Item = &'a LogEntry>,

@@ -40,11 +40,7 @@ impl SurvivingLog {
     ///
     /// Returns [`OpenError::Batch`] if an entry cannot be decoded.
     pub fn new(opened: OpenedLog) -> Result<Self, OpenError> {
-        let mut image = opened.image().clone();
-        let entries = opened.recovered.restored.iter().flat_map(|restored| &restored.entries);
-        let committed = image.offset();
-        disk::apply(&opened.location, &mut image, entries.filter(|entry| entry.offset > committed))?;
-        Ok(SurvivingLog { opened, image })
+        Ok(SurvivingLog { image: opened.uncommitted_image()?, opened })
     }
 
     /// Returns the image with every log entry applied, including those not known to be committed.
