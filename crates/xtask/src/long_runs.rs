@@ -131,6 +131,7 @@ pub fn apps(args: &[String]) -> Result<(), Failed> {
 /// Measures how the largest requests of every API affect a well-behaved client of the `dist` build.
 pub fn worst_case_requests() -> Result<(), Failed> {
     let mut command = cargo(&["test", "--quiet", "--test", "wire", "--", "--nocapture", "--ignored", "worst_case::"]);
+    command.arg("--test-threads=1");
     run(command.env("CHRONIK_BIN", system::optimized_broker("dist")?))
 }
 

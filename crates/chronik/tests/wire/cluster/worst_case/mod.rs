@@ -76,38 +76,47 @@ fn large_requests_of_every_api_cause_no_election_or_fencing() {
     }
 }
 
-/// Set `CHRONIK_WIRE_ONLY` to test only the APIs whose name contains its value.
 #[test]
 #[ignore = "measures latency; run by `cargo xtask worst-case-requests`"]
-fn largest_requests_keep_client_latency_within_three_times_normal() {
+fn largest_requests_without_security() {
+    check_largest_requests(&[], &["anonymous"]);
+}
+
+#[test]
+#[ignore = "measures latency; run by `cargo xtask worst-case-requests`"]
+fn largest_requests_with_security() {
+    check_largest_requests(SECURED, &["guest", "operator"]);
+}
+
+/// Checks that the largest requests of `users` keep a client's p99 latency within three times normal. Set
+/// `CHRONIK_WIRE_ONLY` to test only the APIs whose name contains its value.
+fn check_largest_requests(settings: &'static [&'static str], users: &[&str]) {
     const RESOURCES: usize = 10_000;
     const MIN_SAMPLES: usize = 1_000;
     let (only, mut too_slow) = (std::env::var("CHRONIK_WIRE_ONLY").unwrap_or_default(), Vec::new());
-    for (settings, users) in [(&[][..], &["anonymous"][..]), (SECURED, &["guest", "operator"])] {
-        let cluster = Cluster::start(settings, RESOURCES, RESOURCES);
-        for api in apis_with_deletions_last().into_iter().filter(|api| api.name.contains(&only)) {
-            let has_samples = |samples: usize| if samples < MIN_SAMPLES { Err(format!("{samples}")) } else { Ok(()) };
-            let normal = p99(cluster.with_client("no requests", |samples| {
-                eventually("the client has enough samples", || has_samples(samples()));
-            }));
-            let cpu_before = cluster.cpu_seconds();
-            let loaded = p99(cluster.with_client(api.name, |samples| {
-                while samples() < MIN_SAMPLES {
-                    for shape in shapes_of(api) {
-                        let largest = shape.max_elements(LARGEST);
-                        let mut counts = vec![shape.max_elements(LARGEST_ON_WORKER), RESOURCES.min(largest), largest];
-                        counts.dedup();
-                        for frame in counts.into_iter().map(|count| shape.frame(0..count)) {
-                            users.iter().for_each(|user| cluster.send_to_all_nodes(user, &shape, &frame));
-                        }
+    let cluster = Cluster::start(settings, RESOURCES, RESOURCES);
+    for api in apis_with_deletions_last().into_iter().filter(|api| api.name.contains(&only)) {
+        let has_samples = |samples: usize| if samples < MIN_SAMPLES { Err(format!("{samples}")) } else { Ok(()) };
+        let normal = p99(cluster.with_client("no requests", |samples| {
+            eventually("the client has enough samples", || has_samples(samples()));
+        }));
+        let cpu_before = cluster.cpu_seconds();
+        let loaded = p99(cluster.with_client(api.name, |samples| {
+            while samples() < MIN_SAMPLES {
+                for shape in shapes_of(api) {
+                    let largest = shape.max_elements(LARGEST);
+                    let mut counts = vec![shape.max_elements(LARGEST_ON_WORKER), RESOURCES.min(largest), largest];
+                    counts.dedup();
+                    for frame in counts.into_iter().map(|count| shape.frame(0..count)) {
+                        users.iter().for_each(|user| cluster.send_to_all_nodes(user, &shape, &frame));
                     }
                 }
-            }));
-            let cpu = std::array::from_fn::<_, 3, _>(|kind| cluster.cpu_seconds()[kind] - cpu_before[kind]);
-            let line = format!("{} as {users:?}: p99 {loaded:.1?}, normally {normal:.1?}", api.name);
-            println!("{line}; CPU seconds of the {THREADS:?} threads: {cpu:.2?}");
-            too_slow.extend((loaded > 3 * normal).then_some(line));
-        }
+            }
+        }));
+        let cpu = std::array::from_fn::<_, 3, _>(|kind| cluster.cpu_seconds()[kind] - cpu_before[kind]);
+        let line = format!("{} as {users:?}: p99 {loaded:.1?}, normally {normal:.1?}", api.name);
+        println!("{line}; CPU seconds of the {THREADS:?} threads: {cpu:.2?}");
+        too_slow.extend((loaded > 3 * normal).then_some(line));
     }
     assert!(too_slow.is_empty(), "{too_slow:#?}");
 }
