@@ -97,7 +97,7 @@ pub(crate) struct Peers {
     /// The identity and cluster state that this node reports when another node asks for them. `None` until startup has
     /// determined them.
     discovery_info: watch::Sender<Option<DiscoveryInfo>>,
-    /// The locally stored metadata, which is used until `log` has caught up with it. `None` until startup has loaded it.
+    /// The locally stored metadata, which is used until `log` has caught up. `None` until startup has loaded it.
     stored_image: watch::Sender<Option<Arc<Image>>>,
     log: OnceLock<Arc<LocalLog>>,
     controller: OnceLock<ControllerHandle>,
