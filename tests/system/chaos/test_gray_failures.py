@@ -71,6 +71,8 @@ def test_replication_continues_during_dns_faults(shim_cluster, delay_ms):
     # Only one node leads a partition at first, so the second topic needs both existing and new fetcher connections.
     cluster.create_topic("old")
     wait_for_acks(cluster.nodes, [("old", 0)])
+    # A node reuses the result of a lookup for 500 ms, so an earlier connection would not look up its name.
+    time.sleep(1)
     for node in cluster:
         delay_lookups(node, delay_ms)
     started = time.monotonic()
