@@ -118,6 +118,8 @@ fn check_largest_requests(settings: &'static [&'static str], users: &[&str]) {
         println!("{line}; CPU seconds of the {THREADS:?} threads: {cpu:.2?}");
         too_slow.extend((loaded > 3 * normal).then_some(line));
     }
+    // A cluster that is dropped during a panic prints its logs, which are very long here.
+    drop(cluster);
     assert!(too_slow.is_empty(), "{too_slow:#?}");
 }
 
