@@ -103,7 +103,7 @@ impl LostEntriesDetector {
     /// Returns [`MessageError::LostAcknowledgedEntries`] once the same inconsistent heartbeat has arrived repeatedly.
     pub fn check(&mut self, message: &Message, raft: &Raft<Store>, tick: u64) -> Result<bool, MessageError> {
         use MessageType::{MsgRequestPreVote, MsgRequestPreVoteResponse, MsgRequestVote, MsgRequestVoteResponse};
-        // A node that may have lost entries takes no part in elections until a valid heartbeat removes the doubt.
+        // A node that may have lost entries ignores elections until a heartbeat shows that its log is complete.
         let is_election = matches!(
             message.get_msg_type(),
             MsgRequestVote | MsgRequestPreVote | MsgRequestVoteResponse | MsgRequestPreVoteResponse

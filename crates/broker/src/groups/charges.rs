@@ -51,7 +51,7 @@ impl GroupCharges {
         self.reserved = Some(Charge::new(&self.budget, owner.clone()));
     }
 
-    /// Ends an operation that has changed no size.
+    /// Releases the reservation of an operation that ended without a call to [`GroupCharges::update`].
     pub(super) fn cancel(&mut self) {
         self.reserved = None;
     }

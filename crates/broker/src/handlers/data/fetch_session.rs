@@ -56,8 +56,13 @@ struct CachedSession {
     last_used_ms: u64,
 }
 
-/// The empty reservation of a session that is being created, and the number of its partitions.
-type NewSession<'a> = (&'a Reservation, usize);
+/// A session that needs space in the cache.
+#[derive(Clone, Copy)]
+struct NewSession<'a> {
+    /// The session's reservation, which is still empty.
+    reservation: &'a Reservation,
+    partitions: usize,
+}
 
 type SessionsById = BTreeMap<i32, Arc<Mutex<CachedSession>>>;
 
@@ -262,7 +267,7 @@ impl FetchSessions {
         let mut evicted = Vec::new();
         let mut by_id = self.by_id.lock();
         let reservation = Arc::new(Reservation { budget: self.budget.clone(), count: Mutex::new(Some(0)) });
-        let new = (&*reservation, targets.len());
+        let new = NewSession { reservation: &reservation, partitions: targets.len() };
         if !self.reserve_or_evict(&mut by_id, new, is_privileged, now_ms, &mut evicted)
             && !self.reserve_from_largest_share(&mut by_id, new, &charged_to, &mut evicted)
         {
@@ -300,7 +305,7 @@ impl FetchSessions {
         now_ms: u64,
         evicted: &mut Vec<Arc<Mutex<CachedSession>>>,
     ) -> bool {
-        if by_id.len() < self.max_sessions && new.0.try_grow(new.1) {
+        if by_id.len() < self.max_sessions && new.reservation.try_grow(new.partitions) {
             return true;
         }
         // A session that a fetch is using is not idle, however long ago that fetch started.
@@ -315,7 +320,7 @@ impl FetchSessions {
         unused.sort_unstable();
         let available_after_eviction =
             self.budget.available() + unused.iter().map(|candidate| candidate.2).sum::<usize>();
-        if by_id.len() - unused.len() >= self.max_sessions || available_after_eviction < new.1 {
+        if by_id.len() - unused.len() >= self.max_sessions || available_after_eviction < new.partitions {
             return false;
         }
         unused.into_iter().any(|(_, id, _)| self.evict_and_reserve(by_id, id, new, evicted))
@@ -330,7 +335,7 @@ impl FetchSessions {
         charged_to: &Owner,
         evicted: &mut Vec<Arc<Mutex<CachedSession>>>,
     ) -> bool {
-        // A session counts with the larger of its fractions of the two limits, expressed in partitions.
+        // A small session still takes one of the `max_sessions` slots, so it counts as that slot's share of partitions.
         let weight = |partitions: usize| partitions.max(MAX_TOTAL_PARTITIONS / self.max_sessions);
         let mut shares: BTreeMap<Owner, (usize, Vec<_>)> = BTreeMap::new();
         for (&id, session) in by_id.iter() {
@@ -341,7 +346,7 @@ impl FetchSessions {
                 sessions.push((session.last_used_ms, id, weight(session.reservation.len())));
             }
         }
-        let needed = weight(new.1);
+        let needed = weight(new.partitions);
         let own_share = shares.remove(charged_to).map_or(0, |(share, _)| share) + needed;
         let Some((share, mut sessions)) = shares.into_values().max_by_key(|(share, _)| *share) else { return false };
         sessions.sort_unstable();
@@ -370,7 +375,7 @@ impl FetchSessions {
             session.lock().reservation.release();
             evicted.push(session);
         }
-        by_id.len() < self.max_sessions && new.0.try_grow(new.1)
+        by_id.len() < self.max_sessions && new.reservation.try_grow(new.partitions)
     }
 }
 
