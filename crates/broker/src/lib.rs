@@ -100,8 +100,6 @@ mod state;
 
 mod stop;
 
-pub mod fault_injection;
-
 pub use directory::{DataDirError, Identity};
 pub use error::{REJOIN_INSTRUCTIONS, StartError};
 pub use settings::{LogLevel, Loggers, NoLoggers, ROOT_LOGGER};

@@ -36,6 +36,7 @@ pub mod batch;
 pub mod builder;
 pub mod compression;
 pub mod error;
+pub mod fault_injection;
 mod fields;
 pub mod frame;
 pub mod id;

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use chronik_config::TopicConfig;
 use chronik_metadata::Image;
 use chronik_metadata::image::MIN_INSYNC_REPLICAS;
+use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::types::{PartitionId, PartitionKey, TopicName};
 use chronik_storage::{LastShutdown, Log, LogOptions, OpenError, RecoveryReport};
 use tracing::{error, warn};
 
 use super::Partitions;
 use super::partition::{Partition, PartitionParams};
-use crate::fault_injection::{Fault, is_injected};
 
 impl Partitions {
     /// Opens a partition's log, and runs log recovery if it was not closed cleanly. The caller must hold the `opening`

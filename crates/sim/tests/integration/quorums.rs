@@ -6,7 +6,7 @@
 use std::panic::catch_unwind;
 use std::thread;
 
-use chronik_broker::fault_injection::{Fault, inject};
+use chronik_protocol::fault_injection::{Fault, inject};
 use chronik_sim::SimulationResult;
 use chronik_sim::quorum::REASSIGNMENT_PERIOD;
 

@@ -7,6 +7,7 @@ use chronik_config::FlushMode;
 use chronik_env::fs::is_resource_exhausted;
 use chronik_protocol::batch::HEADER_LEN;
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::types::Offset;
 use chronik_protocol::validate::ValidatedBatch;
 use chronik_replication::{Acks, NotEnoughReplicas};
@@ -19,7 +20,6 @@ use super::role::Role;
 use super::{Partition, State};
 use crate::budget::OverBudget;
 use crate::directory::Unwritable;
-use crate::fault_injection::{Fault, is_injected};
 
 /// The reason why records were not appended or not acknowledged.
 #[derive(Clone, Debug, thiserror::Error)]

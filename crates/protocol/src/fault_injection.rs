@@ -1,5 +1,5 @@
-//! Fault injection for partition logs. Each fault enables a known bug, so that tests can verify that the simulation
-//! detects it.
+//! Known bugs of the broker and the controller that tests can enable, to verify that the cluster simulation detects
+//! them. The switch is in this crate because every other crate depends on it.
 //!
 //! Faults can be injected only in builds with debug assertions. In release builds they are always disabled.
 
@@ -35,12 +35,12 @@ pub fn inject(fault: Option<Fault>) {
 
 /// Returns whether `fault` is injected on this thread.
 #[cfg(debug_assertions)]
-pub(crate) fn is_injected(fault: Fault) -> bool {
+pub fn is_injected(fault: Fault) -> bool {
     INJECTED.get() == Some(fault)
 }
 
 /// Returns `false`, because builds without debug assertions never inject faults.
 #[cfg(not(debug_assertions))]
-pub(crate) const fn is_injected(_: Fault) -> bool {
+pub const fn is_injected(_: Fault) -> bool {
     false
 }
