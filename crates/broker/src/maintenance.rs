@@ -20,7 +20,7 @@ use crate::stop::Stop;
 /// Interval of the frequent checks, such as free disk space and ISR lag. It is also the minimum interval for
 /// compaction and scrubbing.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval at which the disk's fsync latency is sampled.
+/// Interval at which the disk's fsync latency is sampled if another broker could take over from a slow one.
 const LATENCY_SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The broker components that the periodic tasks use.
@@ -55,7 +55,15 @@ pub(crate) fn start_disk_check(broker: &Arc<MaintenanceContext>) {
         broker.dir.sample_latency(timers, broker.settings.config().slow_sync_ms);
         std::future::ready(())
     };
-    schedule_with_delay(broker, |_| LATENCY_SAMPLE_INTERVAL, sample);
+    schedule_with_delay(
+        broker,
+        |broker| if has_peers(broker) { LATENCY_SAMPLE_INTERVAL } else { CHECK_INTERVAL },
+        sample,
+    );
+}
+
+fn has_peers(broker: &MaintenanceContext) -> bool {
+    broker.controller.image().brokers().nth(1).is_some()
 }
 
 fn check_disk(broker: &MaintenanceContext) {
@@ -70,7 +78,7 @@ fn check_disk(broker: &MaintenanceContext) {
         dir.fail("the metadata log has failed; see the earlier log messages");
     }
     // A standalone broker leaves an idle disk alone, because no other broker could take over.
-    if is_in_place && !dir.has_failed() && config.slow_sync_ms > 0 && log.image().brokers().nth(1).is_some() {
+    if is_in_place && !dir.has_failed() && config.slow_sync_ms > 0 && has_peers(broker) {
         dir.probe();
     }
 }
@@ -82,8 +90,8 @@ pub(crate) fn start(broker: &Arc<MaintenanceContext>) {
     // This interval bounds recovery time, because recovery scans only the records appended since the last checkpoint.
     let checkpoint_interval =
         Duration::from_millis(broker.settings.config().log_flush_offset_checkpoint_interval_ms.max(1));
-    schedule_blocking(broker, Pool::Blocking, Arc::default(), CHECK_INTERVAL, |broker| broker.audit.rotate_windows());
     schedule_blocking(broker, Pool::Blocking, Arc::default(), CHECK_INTERVAL, |broker| {
+        broker.audit.rotate_windows();
         broker.partitions.maybe_alter_isrs()
     });
     // Checkpointing and retention each visit all partitions and can be slow. They share a lock so that they occupy only

@@ -29,6 +29,9 @@ use crate::stop::Stop;
 /// Backoff after a stage has failed. It doubles with each consecutive failure, up to `MAX_RETRY_BACKOFF`.
 const INITIAL_RETRY_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(30);
+/// The later stages skip images in which only groups changed, but at most this many metadata log entries in a row,
+/// because their last image keeps the group state of its time in memory.
+const MAX_SKIPPED_ENTRIES: Offset = 1_024;
 
 /// A kind of metadata change that one task applies. The later stages apply only images that `Roles` has applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +53,8 @@ pub(crate) struct Reconciler {
     fetchers: ReplicaFetchers,
     /// For each stage, the offset of the last applied image: -1 before the first, and `Offset::MAX` after shutdown.
     applied_offsets: [watch::Sender<Offset>; 3],
+    /// The last image that `Roles` passed to the later stages.
+    forwarded: watch::Sender<Arc<Image>>,
 }
 
 impl Reconciler {
@@ -61,16 +66,17 @@ impl Reconciler {
         fetchers: ReplicaFetchers,
     ) -> Arc<Self> {
         let applied_offsets = [-1; 3].map(watch::Sender::new);
-        Arc::new(Reconciler { controller, settings, partitions, groups, fetchers, applied_offsets })
+        let forwarded = watch::Sender::default();
+        Arc::new(Reconciler { controller, settings, partitions, groups, fetchers, applied_offsets, forwarded })
     }
 
     /// Spawns the tasks that apply metadata images newer than `image` until the broker stops. The settings in `image`
     /// must already be in effect.
     pub(crate) fn start(self: &Arc<Self>, tasks: &Arc<dyn Tasks>, image: Arc<Image>, stop: Stop) {
-        let applied = watch::Sender::new(image.clone());
+        self.forwarded.send_replace(image.clone());
         for stage in [Stage::Logs, Stage::Removals] {
-            let images = (image.clone(), applied.subscribe());
-            tasks.spawn_control(Box::pin(self.clone().run(stage, tasks.clone(), images, None, stop.clone())));
+            let images = (image.clone(), self.forwarded.subscribe());
+            tasks.spawn_control(Box::pin(self.clone().run(stage, tasks.clone(), images, stop.clone())));
         }
         let (reconciler, shared) = (self.clone(), tasks.clone());
         tasks.spawn_control(Box::pin(async move {
@@ -79,18 +85,17 @@ impl Reconciler {
                 reconciler.fetchers.apply_changes(&Image::default(), &image);
             }
             let images = (image, reconciler.controller.subscribe());
-            reconciler.clone().run(Stage::Roles, shared, images, Some(applied), stop).await;
+            reconciler.clone().run(Stage::Roles, shared, images, stop).await;
             reconciler.fetchers.stop();
         }));
     }
 
-    /// Applies one stage of each image from `images`, starting from `old_image`, and then sends the image to `next`.
+    /// Applies one stage of each image from `images`, starting from `old_image`.
     async fn run(
         self: Arc<Self>,
         stage: Stage,
         tasks: Arc<dyn Tasks>,
         (mut old_image, mut images): (Arc<Image>, watch::Receiver<Arc<Image>>),
-        next: Option<watch::Sender<Arc<Image>>>,
         mut stop: Stop,
     ) {
         let pool = if stage == Stage::Roles { Pool::Blocking } else { Pool::LogIo };
@@ -120,8 +125,10 @@ impl Reconciler {
             }
             // A stage that returns an error remembers its unfinished work. After a panic, the change is applied again.
             if !is_aborted {
+                if stage == Stage::Roles && concerns_later_stages(&self.forwarded.borrow(), &new_image) {
+                    self.forwarded.send_replace(new_image.clone());
+                }
                 self.applied_offsets[stage as usize].send_replace(new_image.offset());
-                next.iter().for_each(|next| drop(next.send_replace(new_image.clone())));
                 old_image = new_image;
             }
             let retry = async {
@@ -152,10 +159,16 @@ impl Reconciler {
     /// Waits until `stage` has processed the latest metadata image that this broker has at the time of the call. Does
     /// not wait for the retry of a removal that failed.
     pub(crate) async fn wait_for(&self, stage: Stage) {
-        let committed = self.controller.image().offset();
-        let mut applied_offset = self.applied_offsets[stage as usize].subscribe();
+        self.wait_for_offset(Stage::Roles, self.controller.image().offset()).await;
+        if stage != Stage::Roles {
+            let forwarded_offset = self.forwarded.borrow().offset();
+            self.wait_for_offset(stage, forwarded_offset).await;
+        }
+    }
+
+    async fn wait_for_offset(&self, stage: Stage, offset: Offset) {
         // The wait cannot fail because `self` owns the sender.
-        let _ = applied_offset.wait_for(|offset| *offset >= committed).await;
+        let _ = self.applied_offsets[stage as usize].subscribe().wait_for(|applied| *applied >= offset).await;
     }
 
     fn apply(&self, stage: Stage, old_image: &Image, new_image: &Image) -> io::Result<()> {
@@ -181,6 +194,13 @@ fn is_affected(stage: Stage, old_image: &Image, new_image: &Image) -> bool {
         || stage != Stage::Removals && !new_image.shares_configs(old_image)
         // Followers of a new partition start fetching immediately, whereas a leader opens its log on first use.
         || stage == Stage::Roles && new_image.topics_version() > old_image.offset() && has_followers(new_image)
+}
+
+/// Returns whether the later stages must see `new_image`. Waking them for every offset commit would slow down commits.
+fn concerns_later_stages(forwarded: &Image, new_image: &Image) -> bool {
+    is_affected(Stage::Logs, forwarded, new_image)
+        || new_image.topics_version() > forwarded.offset()
+        || new_image.offset() - forwarded.offset() >= MAX_SKIPPED_ENTRIES
 }
 
 fn has_followers(image: &Image) -> bool {
