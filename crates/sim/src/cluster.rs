@@ -3,6 +3,7 @@
 //! Each broker has its own machine, disk and resolvable host name, and a link to every other host. Brokers are
 //! standalone unless their settings configure a quorum.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::rc::Rc;
@@ -13,13 +14,16 @@ use chronik_broker::{Broker, NoLoggers};
 use chronik_env::Env;
 use chronik_env::random::Random;
 use chronik_env::sim_disk::{CrashMode, SimDisk};
-use chronik_quorum::ControllerHandle;
+use chronik_metadata::Image;
+use chronik_quorum::{ControllerHandle, LeaderInfo};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::subscriber::DefaultGuard;
 
 use crate::checks::metadata::MetadataChecker;
-use crate::machine::{Machine, TaskKind};
+use crate::executor::{Executor, elapsed_ms};
+use crate::machine::Machine;
+use crate::network::{Link, Network};
 use crate::settings;
 use crate::trace::Trace;
 use crate::watchdog::{DEFAULT_STEP_TIMEOUT, Watchdog};
@@ -36,14 +40,14 @@ const REPORT_LINES: usize = 5;
 pub struct Options<'a> {
     /// The name that identifies the simulation in failure messages.
     pub name: String,
-    /// The RNG seed for the simulated network. [`simulate`](crate::script::simulate) also derives the disk and broker
+    /// The RNG seed for the network and the order of tasks. [`simulate`](crate::script::simulate) also derives the disk and broker
     /// seeds from it.
     pub seed: u64,
     /// Settings for all brokers, which extend or override the simulator's defaults.
     pub settings: &'a [(&'a str, &'a str)],
     /// The maximum one-way network latency.
     pub max_latency: Duration,
-    /// The simulated time within which all clients must finish.
+    /// The simulated time within which a script must finish.
     pub time_limit: Duration,
     /// The real time that one simulation step may take before the watchdog exits the process.
     pub step_timeout: Duration,
@@ -85,19 +89,24 @@ struct Process {
     /// The error that prevented the broker from starting, if any.
     start_error: Option<String>,
     has_stopped: bool,
+    /// The leader of the metadata log and the image that the checker saw last.
+    checked: Option<(LeaderInfo, Arc<Image>)>,
 }
 
 /// A running simulation, controlled from outside the simulated hosts. Brokers are identified by a zero-based index.
 pub struct Cluster {
-    sim: turmoil::Sim<'static>,
+    executor: Executor,
+    network: Arc<Network>,
+    settings: Vec<(String, String)>,
+    make_env: Rc<EnvFactory>,
     nodes: Vec<Node>,
     /// The nodes that are excluded from the metadata invariant checks, because a fault gave them an outdated, truncated
     /// or missing metadata log.
     unchecked: BTreeSet<usize>,
-    clients: Vec<String>,
+    /// The machine of each client, and whether the client has finished.
+    clients: Vec<(Machine, Rc<Cell<bool>>)>,
     trace: Trace,
     checker: Arc<Mutex<MetadataChecker>>,
-    time_limit: Duration,
     watchdog: Watchdog,
     _log_guard: DefaultGuard,
 }
@@ -108,85 +117,72 @@ pub fn name(node: usize) -> String {
 }
 
 impl Cluster {
-    /// Creates a simulation with one broker per disk. The brokers start on the first step.
+    /// Creates a simulation with one broker per disk. No broker runs before [`Cluster::boot`] is called.
     pub fn new(options: Options<'_>, disks: Vec<SimDisk>, make_env: Rc<EnvFactory>) -> Self {
-        let sim = turmoil::Builder::new()
-            .rng_seed(options.seed)
-            // The time limit of the `turmoil` simulator is disabled. `step` enforces its own, so that it can report
-            // which tasks are waiting.
-            .simulation_duration(Duration::MAX)
-            .tick_duration(Duration::from_millis(1))
-            .min_message_latency(Duration::from_millis(1))
-            .max_message_latency(options.max_latency)
-            .tcp_capacity(4_096)
-            .build();
-        let trace = Trace::default();
-        let nodes: Vec<_> = disks.into_iter().enumerate().map(|(index, disk)| Node::new(index, disk)).collect();
+        let network = Arc::new(Network::new(options.seed, options.max_latency.as_millis() as u64));
+        let (executor, trace) = (Executor::new(!options.seed, network.clone()), Trace::default());
+        let nodes: Vec<_> = (0..).zip(disks).map(|(index, disk)| Node::new(&executor, index, disk)).collect();
         let machines = nodes.iter().map(|node| node.machine.clone()).collect();
-        let mut cluster = Cluster {
-            sim,
+        let mut settings = settings::owned(options.settings);
+        if nodes.len() > 1 {
+            // An empty host makes the broker advertise its host name, which the other hosts can resolve.
+            settings.push(("advertised.listeners".to_owned(), format!("PLAINTEXT://:{PORT}")));
+        }
+        Cluster {
+            executor,
+            network,
+            settings,
+            make_env,
             nodes,
             unchecked: BTreeSet::new(),
             clients: Vec::new(),
             checker: Arc::default(),
-            time_limit: options.time_limit,
             watchdog: Watchdog::new(options.name, machines, options.step_timeout),
             _log_guard: trace.capture_logs(),
             trace,
-        };
-        for node in 0..cluster.nodes.len() {
-            cluster.add_host(node, settings::owned(options.settings), make_env.clone());
         }
-        cluster
     }
 
-    fn add_host(&mut self, node: usize, mut settings: Vec<(String, String)>, make_env: Rc<EnvFactory>) {
-        settings.push(("node.id".to_owned(), (node + 1).to_string()));
-        if self.nodes.len() > 1 {
-            // An empty host makes the broker advertise its host name, which the other hosts can resolve.
-            settings.push(("advertised.listeners".to_owned(), format!("PLAINTEXT://:{PORT}")));
-        }
-        let (node, trace) = (self.nodes[node].clone(), self.trace.clone());
-        self.sim.host(node.machine.name().to_owned(), move || {
-            let (node, settings, make_env, trace) = (node.clone(), settings.clone(), make_env.clone(), trace.clone());
-            async move {
-                let env = make_env(&node.machine, &node.disk.lock());
-                let lifecycle = run_broker(node.clone(), env, settings, trace);
-                node.machine.task(TaskKind::Task, Box::pin(lifecycle)).await;
-                std::future::pending().await
-            }
-        });
+    /// Returns the number of brokers, including those that are not running.
+    pub fn size(&self) -> usize {
+        self.nodes.len()
     }
 
-    /// Adds a client that runs on its own simulated host, called `name`. The simulation ends when all clients have
-    /// finished.
+    /// Adds a client that runs on its own simulated host, called `name`.
     pub fn add_client(&mut self, name: String, client: impl Future<Output = ()> + 'static) {
-        self.sim.client(name.as_str(), async move {
+        let (machine, is_done) = (self.executor.add_machine(&name, 0, 0), Rc::new(Cell::new(false)));
+        self.clients.push((machine.clone(), is_done.clone()));
+        self.executor.spawn(&machine, async move {
             client.await;
-            Ok(())
+            is_done.set(true);
         });
-        self.clients.push(name);
     }
 
-    /// Advances the simulation by one millisecond and checks the metadata of every node. Returns whether all clients
-    /// have finished.
+    /// Returns the names of the clients that have not finished.
+    pub fn running_clients(&self) -> impl Iterator<Item = &str> {
+        self.clients.iter().filter(|(_, is_done)| !is_done.get()).map(|(machine, _)| machine.name())
+    }
+
+    /// Runs the simulation until the time `deadline_ms` or until `should_stop` returns true, and checks the metadata of
+    /// every node as it changes.
     ///
     /// # Errors
     ///
-    /// Fails if a simulated host fails, a task is in a busy loop, or the time limit is exceeded. In the last case, the
-    /// message lists the waiting tasks.
-    pub fn step(&mut self) -> Result<bool, String> {
-        let is_over = self.sim.step().map_err(|e| format!("L1: {e}"))?;
-        self.watchdog.step();
-        self.trace.set_time(self.now_ms());
-        self.check_metadata();
-        if let Some((node, busy_loop)) = self.nodes.iter().find_map(|node| Some((node, node.machine.busy_loop()?))) {
-            return Err(format!("L1: {}: {busy_loop}", node.machine.name()));
-        }
-        if !is_over && self.sim.elapsed() > self.time_limit {
-            return Err(format!("L1: simulation did not finish within {:?}\n{}", self.time_limit, self.report()));
-        }
-        Ok(is_over)
+    /// Fails if a task is in a busy loop.
+    pub fn run(&mut self, deadline_ms: u64, should_stop: &mut dyn FnMut() -> bool) -> Result<(), String> {
+        let Cluster { executor, nodes, unchecked, checker, trace, watchdog, clients, .. } = self;
+        Machine::set_default(clients.first().map(|(machine, _)| machine.clone()));
+        let result = executor.run(deadline_ms, &mut || {
+            watchdog.step();
+            for (index, node) in nodes.iter().enumerate() {
+                if node.machine.take_has_run() && !node.machine.is_interrupted() && !unchecked.contains(&index) {
+                    node.check_metadata(checker).into_iter().for_each(|violation| trace.report_violation(violation));
+                }
+            }
+            should_stop()
+        });
+        Machine::set_default(None);
+        result.map_err(|e| format!("L1: {e}"))
     }
 
     /// Returns a diagnostic report with the tasks and the most recent trace lines of each node.
@@ -198,40 +194,9 @@ impl Cluster {
         self.nodes.iter().map(describe).collect::<Vec<_>>().join("\n")
     }
 
-    fn check_metadata(&self) {
-        for node in self.checked_nodes() {
-            let (broker, starts) = {
-                let process = node.process.lock();
-                (process.broker.upgrade(), process.starts)
-            };
-            if let Some(broker) = broker {
-                let (log, name, mut checker) = (broker.controller().log(), node.machine.name(), self.checker.lock());
-                let (leader, mut violations) = (log.leader(), checker.read_log(&**log));
-                violations.extend(checker.observe(name, starts, &log.image()));
-                if leader.is_active_leader {
-                    violations.extend(checker.observe_leader(name, leader.epoch));
-                }
-                violations.into_iter().for_each(|violation| self.trace.report_violation(violation));
-            }
-        }
-    }
-
-    /// Reports a violation for each node that has not caught up with its cluster's newest metadata. Call this after all
-    /// faults have ended and all clients have finished.
-    pub fn check_caught_up(&self) {
-        for node in self.checked_nodes() {
-            let violations = self.checker.lock().check_caught_up(node.machine.name());
-            violations.into_iter().for_each(|violation| self.trace.report_violation(violation));
-        }
-    }
-
-    fn checked_nodes(&self) -> impl Iterator<Item = &Node> {
-        self.nodes.iter().enumerate().filter(|(index, _)| !self.unchecked.contains(index)).map(|(_, node)| node)
-    }
-
     /// Returns the simulated time since the start of the simulation, in milliseconds.
     pub fn now_ms(&self) -> u64 {
-        self.sim.elapsed().as_millis() as u64
+        elapsed_ms()
     }
 
     /// Returns the trace, which collects broker logs, client events and violations.
@@ -273,16 +238,23 @@ impl Cluster {
         }
     }
 
-    /// Crashes the broker. `mode` selects a process crash or a power loss, and determines which unflushed writes
-    /// survive.
-    ///
-    /// The broker is isolated first, so its peers see no connection resets. This keeps the run deterministic, because
-    /// the order in which the broker's tasks and connections are dropped is not reproducible.
+    /// Crashes and isolates the broker, so that its peers see no connection resets. `mode` selects a process crash or a
+    /// power loss, and determines which unflushed writes survive.
     pub fn crash(&mut self, node: usize, mode: CrashMode) {
         self.isolate(node);
-        let Node { machine, disk, process, stop, .. } = &self.nodes[node];
-        self.sim.crash(machine.name());
-        machine.resume();
+        self.network.power_off(node);
+        self.kill(node, mode);
+    }
+
+    /// Ends the broker's process without changing its links. After a process crash the operating system closes the
+    /// broker's connections, whereas after a power loss the machine does not respond until the broker is booted.
+    pub(crate) fn kill(&mut self, node: usize, mode: CrashMode) {
+        match mode {
+            CrashMode::Process => self.network.close_sockets(node),
+            _ => self.network.power_off(node),
+        }
+        let Node { machine, disk, process, stop } = &self.nodes[node];
+        self.executor.kill(machine);
         stop.send_replace(false);
         process.lock().reset();
         let disk = disk.lock();
@@ -293,12 +265,16 @@ impl Cluster {
     /// Restarts a crashed broker and restores its network links.
     pub fn start(&mut self, node: usize) {
         self.rejoin(node);
-        self.start_isolated(node);
+        self.boot(node);
     }
 
-    /// Restarts a crashed broker like [`Cluster::start`], but leaves it isolated.
-    pub fn start_isolated(&mut self, node: usize) {
-        self.sim.bounce(name(node));
+    /// Starts a broker that is not running, without changing its links.
+    pub fn boot(&mut self, node: usize) {
+        self.network.power_on(node);
+        let settings = [&self.settings[..], &[("node.id".to_owned(), (node + 1).to_string())]].concat();
+        let node = &self.nodes[node];
+        let env = (self.make_env)(&node.machine, &node.disk.lock());
+        self.executor.spawn(&node.machine, run_broker(node.clone(), env, settings, self.trace.clone()));
     }
 
     /// Requests a clean shutdown of the broker. [`Cluster::has_stopped`] reports when it is complete.
@@ -331,7 +307,6 @@ impl Cluster {
     /// Replaces the disk of a crashed member of a multi-node cluster. The invariant checker still requires the
     /// cluster's earlier metadata to survive, because the other nodes have it.
     pub fn replace_disk_of_member(&mut self, node: usize, disk: SimDisk) {
-        self.checker.lock().forget_node(&name(node));
         *self.nodes[node].disk.lock() = disk;
     }
 
@@ -350,44 +325,47 @@ impl Cluster {
         };
     }
 
-    /// Drops all traffic between two hosts until [`Cluster::heal_link`] is called.
+    /// Drops all packets between two hosts until [`Cluster::heal_link`] is called. TCP retransmits them.
     pub fn partition(&self, one: &str, other: &str) {
-        self.sim.partition(one, other);
+        self.partition_one_way(one, other);
+        self.partition_one_way(other, one);
     }
 
-    /// Drops all traffic from `from` to `to`, without affecting the opposite direction.
+    /// Drops all packets from `from` to `to`, without affecting the opposite direction.
     pub fn partition_one_way(&self, from: &str, to: &str) {
-        self.sim.partition_oneway(from, to);
+        self.set_link(from, to, Link::Down);
     }
 
     /// Restores traffic in both directions between two hosts.
     pub fn heal_link(&self, one: &str, other: &str) {
-        self.sim.repair(one, other);
+        self.set_link(one, other, Link::Up);
+        self.set_link(other, one, Link::Up);
     }
 
-    /// Sets the latency of the link between two hosts.
-    pub fn set_latency(&self, one: &str, other: &str, latency: Duration) {
-        self.sim.set_link_latency(one, other, latency);
+    fn set_link(&self, from: &str, to: &str, link: Link) {
+        let host = |name| self.network.host(name).unwrap_or_else(|| panic!("there is no host {name}"));
+        self.network.set_link(host(from), host(to), link);
+    }
+
+    /// Returns the network. The host ID of a broker is its index, and the clients follow the brokers.
+    pub(crate) fn network(&self) -> &Network {
+        &self.network
     }
 
     /// Partitions the node from all other brokers and clients.
     pub fn isolate(&self, node: usize) {
-        for other in self.other_hosts(node) {
-            self.partition(&name(node), &other);
-        }
+        self.other_hosts(node).for_each(|other| self.partition(&name(node), other));
     }
 
     /// Restores the node's links to all other brokers and clients.
     pub fn rejoin(&self, node: usize) {
-        for other in self.other_hosts(node) {
-            self.heal_link(&name(node), &other);
-        }
+        self.other_hosts(node).for_each(|other| self.heal_link(&name(node), other));
     }
 
     /// Returns the names of all hosts except `node`.
-    fn other_hosts(&self, node: usize) -> Vec<String> {
-        let nodes = (0..self.nodes.len()).filter(|other| *other != node).map(name);
-        nodes.chain(self.clients.iter().cloned()).collect()
+    fn other_hosts(&self, node: usize) -> impl Iterator<Item = &str> {
+        let machines = self.nodes.iter().map(|node| &node.machine).chain(self.clients.iter().map(|client| &client.0));
+        machines.enumerate().filter(move |(index, _)| *index != node).map(|(_, machine)| machine.name())
     }
 }
 
@@ -430,7 +408,7 @@ impl Process {
 
 impl Node {
     /// Creates a node. Node 0 has accurate clocks, and every other node has clock offsets derived from its index.
-    fn new(index: usize, disk: SimDisk) -> Self {
+    fn new(executor: &Executor, index: usize, disk: SimDisk) -> Self {
         let rng = Random::from_seed(index as u64);
         let (wall, monotonic) = match index {
             0 => (0, 0),
@@ -440,10 +418,29 @@ impl Node {
             ),
         };
         Node {
-            machine: Machine::new(&name(index), wall, monotonic),
+            machine: executor.add_machine(&name(index), wall, monotonic),
             disk: Arc::new(Mutex::new(disk)),
             process: Arc::default(),
             stop: watch::Sender::new(false),
         }
+    }
+
+    /// Passes the node's metadata to the checker if it has changed, and returns the violations.
+    fn check_metadata(&self, checker: &Mutex<MetadataChecker>) -> Vec<String> {
+        let mut process = self.process.lock();
+        let Some(broker) = process.broker.upgrade() else { return Vec::new() };
+        let (log, name) = (broker.controller().log(), self.machine.name());
+        let (leader, image) = (log.leader(), log.image());
+        if process.checked.as_ref().is_some_and(|checked| checked.0 == leader && Arc::ptr_eq(&checked.1, &image)) {
+            return Vec::new();
+        }
+        let mut checker = checker.lock();
+        let mut violations = checker.read_log(&**log);
+        violations.extend(checker.observe(name, process.starts, &image));
+        if leader.is_active_leader {
+            violations.extend(checker.observe_leader(name, leader.epoch));
+        }
+        process.checked = Some((leader, image));
+        violations
     }
 }

@@ -1,128 +1,318 @@
-//! Generates the random fault schedule for simulations of standalone brokers.
+//! Applies a fault schedule to a cluster.
+//!
+//! Faults overlap freely. Whenever one starts or ends, the state of every link and machine is derived again from the
+//! faults that are active. The driver also acts as a service manager, which restarts a broker that has exited.
 
-use chronik_env::random::Random;
-use chronik_env::sim_disk::{CrashMode, DiskCall, Failure};
+use std::path::Path;
+use std::time::Duration;
 
-/// The duration of the fault phase, in simulated milliseconds.
-pub const FAULT_PHASE_MS: u64 = 12_000;
-/// Sets how often simulations restart crashed brokers with an outdated, truncated or missing metadata log. A value of N
-/// means one seed in N.
-const REPLACED_METADATA_PERIOD: u64 = 8;
-/// The clients that network faults can target. The last four exist only in simulations with more than one broker.
-const CLIENTS: [&str; 10] = [
-    "producer-1",
-    "producer-2",
-    "producer-3",
-    "reader-0",
-    "reader-1",
-    "admin",
-    "member-1",
-    "member-2",
-    "configurer",
-    "watcher",
-];
-/// The number of simulated clients in a single-broker simulation, which uses only the first names in `CLIENTS`.
-const SINGLE_BROKER_CLIENTS: usize = 6;
+use chronik_env::fs::Disk;
+use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule};
+use chronik_protocol::rng::Rng;
 
-/// A fault that affects one broker, or its link to one of its clients. Durations are in simulated milliseconds.
+use crate::clients::{PARTITIONS, TOPIC};
+use crate::cluster::{self, Cluster};
+use crate::damage::{DATA_DIR, Damage, Saboteur};
+use crate::machine::{ClockError, DiskTiming};
+use crate::network::Link;
+
+/// The time for which a broker that has exited stays down, in simulated milliseconds.
+const RESTART_DELAY_MS: u64 = 300;
+/// The time after which a broker that is still shutting down is killed, in simulated milliseconds.
+const SHUTDOWN_TIMEOUT_MS: u64 = 10_000;
+/// The capacity of a disk without a fault, in bytes.
+const CAPACITY: u64 = 1 << 40;
+
+/// The way in which a broker goes down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outage {
+    Crash(CrashMode),
+    Shutdown,
+}
+
+/// A fault that lasts for some time. [`FaultKind`](crate::plan::FaultKind) describes the variants.
 #[derive(Clone, Debug)]
 pub enum Fault {
-    /// The broker crashes and restarts after `down_ms`.
-    Crash { mode: CrashMode, down_ms: u64 },
-    /// A client is partitioned from the broker for `duration_ms`.
-    Partition { client: &'static str, duration_ms: u64 },
-    /// The broker crashes and restarts in isolation with an outdated, truncated or missing metadata log. The real log
-    /// is then restored.
-    ReplaceMetadata(MetadataFault),
-    /// One of the next four calls of this type on a `.log` file fails. The broker is restarted by a later fault or at
-    /// the end of the fault phase.
-    Disk { call: DiskCall, failure: Failure },
-    /// The broker shuts down cleanly and restarts after `down_ms`.
-    Stop { down_ms: u64 },
-    /// The broker's tasks are suspended for `duration_ms`.
-    Pause { duration_ms: u64 },
-    /// Traffic between a client and the broker is dropped in one direction: responses if `drops_responses` is set,
-    /// otherwise requests.
-    OneWay { client: &'static str, drops_responses: bool, duration_ms: u64 },
-    /// The link between a client and the broker has a latency of `latency_ms` until the fault phase ends.
-    Slow { client: &'static str, latency_ms: u64 },
-    /// The broker crashes and restarts with an empty disk or an earlier copy of its disk.
-    ReplaceDisk { is_empty: bool, down_ms: u64 },
+    /// `damage` is done to the disk before the broker restarts.
+    Down {
+        node: usize,
+        outage: Outage,
+        damage: Option<Damage>,
+    },
+    /// The node crashes within its next blocking job that has at least this many disk operations.
+    InterruptJob {
+        node: usize,
+        operations: usize,
+        mode: CrashMode,
+    },
+    Pause {
+        node: usize,
+    },
+    /// Each pair is a sender and a receiver. The index after the last node stands for all clients.
+    Links {
+        pairs: Vec<(usize, usize)>,
+        link: Link,
+    },
+    Dns {
+        node: usize,
+        delay_ms: u64,
+        fails: bool,
+    },
+    /// Without a delay, the disk stalls until the fault ends.
+    SlowDisk {
+        node: usize,
+        delay_ms: Option<u64>,
+    },
+    FullDisk {
+        node: usize,
+        free_bytes: u64,
+    },
+    FailingDisk {
+        node: usize,
+        call: DiskCall,
+        failure: Failure,
+        after: u64,
+        times: u64,
+    },
+    IgnoredFsync {
+        node: usize,
+    },
+    WrongClock {
+        node: usize,
+        jump_ms: i64,
+        drift: i64,
+    },
+    ReplacedMetadata,
 }
 
-#[derive(Clone, Copy, Debug)]
-pub enum MetadataFault {
-    Outdated,
-    Truncated,
-    Missing,
+/// A fault with its start and end in simulated milliseconds.
+#[derive(Clone, Debug)]
+pub struct ScheduledFault {
+    pub at_ms: u64,
+    pub until_ms: u64,
+    pub fault: Fault,
 }
 
-/// Returns the fault schedule as (time in milliseconds, broker index, fault), in time order.
-pub fn schedule(seed: u64, brokers: usize, random: &Random) -> Vec<(u64, usize, Fault)> {
-    let mut faults = base_schedule(brokers, random);
-    if seed % REPLACED_METADATA_PERIOD == REPLACED_METADATA_PERIOD - 1 {
-        for (at, _, fault) in &mut faults {
-            if let Fault::Crash { down_ms, .. } = fault {
-                let kinds = [MetadataFault::Outdated, MetadataFault::Truncated, MetadataFault::Missing];
-                *fault = Fault::ReplaceMetadata(kinds[((*at + *down_ms) % 3) as usize]);
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Process {
+    Down,
+    Running,
+    Stopping { since_ms: u64 },
+}
+
+pub struct FaultDriver {
+    /// The faults that have not started, latest first.
+    pending: Vec<ScheduledFault>,
+    active: Vec<ScheduledFault>,
+    processes: Vec<Process>,
+    /// The damage to do to each node's disk before its next start.
+    damage: Vec<Vec<Damage>>,
+    /// For each node whose disk is full, the capacity in bytes.
+    capacities: Vec<Option<u64>>,
+    /// The number of hosts when the links were last set.
+    hosts: usize,
+    saboteur: Saboteur,
+    rng: Rng,
+}
+
+impl FaultDriver {
+    /// Creates a driver for a cluster in which no broker has started yet.
+    pub fn new(nodes: usize, mut schedule: Vec<ScheduledFault>, saboteur: Saboteur, rng: Rng) -> Self {
+        schedule.reverse();
+        FaultDriver {
+            pending: schedule,
+            active: Vec::new(),
+            processes: vec![Process::Down; nodes],
+            damage: vec![Vec::new(); nodes],
+            capacities: vec![None; nodes],
+            hosts: 0,
+            saboteur,
+            rng,
+        }
+    }
+
+    /// Returns the time at which the next fault starts or ends.
+    pub fn next_change_ms(&self) -> u64 {
+        let ends = self.active.iter().map(|scheduled| scheduled.until_ms);
+        ends.chain(self.pending.last().map(|scheduled| scheduled.at_ms)).min().unwrap_or(u64::MAX)
+    }
+
+    /// Ends all faults at the next tick, and replaces the rest of the schedule with `faults`, which start then and last
+    /// until the next call.
+    pub fn reset(&mut self, now_ms: u64, faults: Vec<Fault>) {
+        self.active.iter_mut().for_each(|scheduled| scheduled.until_ms = now_ms);
+        self.pending =
+            faults.into_iter().map(|fault| ScheduledFault { at_ms: now_ms, until_ms: u64::MAX, fault }).collect();
+    }
+
+    /// Starts and ends the faults that are due, and starts the brokers that should be running.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a task is in a busy loop.
+    pub fn tick(&mut self, cluster: &mut Cluster) -> Result<(), String> {
+        let now_ms = cluster.now_ms();
+        let mut has_changed = self.next_change_ms() <= now_ms || self.hosts != cluster.network().host_count();
+        for ended in self.active.extract_if(.., |scheduled| scheduled.until_ms <= now_ms).collect::<Vec<_>>() {
+            cluster.trace().note(format_args!("FAULT ENDS {:?}", ended.fault));
+            match ended.fault {
+                Fault::IgnoredFsync { node } => self.crash(cluster, node, CrashMode::KeepNone),
+                Fault::FullDisk { node, .. } => self.capacities[node] = None,
+                _ => {}
             }
         }
-    }
-    faults
-}
-
-fn base_schedule(brokers: usize, random: &Random) -> Vec<(u64, usize, Fault)> {
-    let mut faults = Vec::new();
-    let mut at = 500;
-    // The interval between faults varies by seed, so that some runs make long progress between faults and other runs
-    // have frequent faults.
-    let max_interval_ms = 300 + random.next_u64() % 4_000;
-    loop {
-        at += random.next_u64() % max_interval_ms / brokers as u64 + 100;
-        if at >= FAULT_PHASE_MS {
-            return faults;
+        while let Some(scheduled) = self.pending.pop_if(|scheduled| scheduled.at_ms <= now_ms) {
+            cluster.trace().note(format_args!("FAULT {:?}", scheduled.fault));
+            self.start(cluster, &scheduled.fault)?;
+            self.active.push(scheduled);
         }
-        if brokers == 1 {
-            faults.push((at, 0, basic_fault(random, SINGLE_BROKER_CLIENTS)));
-        } else {
-            let node = (random.next_u64() % brokers as u64) as usize;
-            let is_basic = random.next_u64().is_multiple_of(2);
-            faults.push((
-                at,
-                node,
-                if is_basic { basic_fault(random, CLIENTS.len()) } else { multi_broker_fault(random) },
+        for node in 0..self.processes.len() {
+            has_changed |= self.supervise(cluster, node);
+        }
+        if has_changed {
+            self.apply_active(cluster);
+        }
+        self.saboteur.maybe_take_snapshot(cluster);
+        Ok(())
+    }
+
+    fn start(&mut self, cluster: &mut Cluster, fault: &Fault) -> Result<(), String> {
+        match *fault {
+            Fault::Down { node, outage, damage } => {
+                self.damage[node].extend(damage);
+                match (outage, self.processes[node]) {
+                    (Outage::Crash(mode), _) => self.crash(cluster, node, mode),
+                    (Outage::Shutdown, Process::Running) => {
+                        cluster.stop(node);
+                        self.processes[node] = Process::Stopping { since_ms: cluster.now_ms() };
+                    }
+                    (Outage::Shutdown, _) => {}
+                }
+            }
+            Fault::FullDisk { node, free_bytes } => {
+                cluster.disk(node).set_capacity(CAPACITY);
+                let space = cluster.disk(node).space(Path::new("/")).expect("a simulated disk should report its space");
+                self.capacities[node] = Some(space.total_bytes - space.free_bytes + free_bytes);
+            }
+            Fault::ReplacedMetadata => {
+                self.crash(cluster, 0, CrashMode::Process);
+                self.saboteur.run_with_replaced_metadata(cluster)?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn crash(&mut self, cluster: &mut Cluster, node: usize, mode: CrashMode) {
+        cluster.kill(node, mode);
+        self.processes[node] = Process::Down;
+    }
+
+    /// Handles a broker that has exited or whose job was interrupted, and starts a broker that no fault keeps down.
+    /// Returns whether the broker's process has changed.
+    fn supervise(&mut self, cluster: &mut Cluster, node: usize) -> bool {
+        let (now_ms, before) = (cluster.now_ms(), self.processes[node]);
+        let has_exited = cluster.has_stopped(node) || matches!(cluster.start_result(node), Some(Err(_)));
+        let is_overdue = matches!(before, Process::Stopping { since_ms } if now_ms > since_ms + SHUTDOWN_TIMEOUT_MS);
+        if cluster.machine(node).is_interrupted() {
+            let interrupts =
+                |active: &mut ScheduledFault| matches!(active.fault, Fault::InterruptJob { node: n, .. } if n == node);
+            let mode = match self.active.extract_if(.., interrupts).last().map(|scheduled| scheduled.fault) {
+                Some(Fault::InterruptJob { mode, .. }) => mode,
+                _ => CrashMode::Process,
+            };
+            let history = cluster.disk(node).history();
+            let (mut replay, operations) = (history.replay(), history.ops().len());
+            let completed = 1 + self.rng.below(operations as u64 - 1);
+            (0..completed).for_each(|_| _ = replay.step());
+            cluster.trace().note(format_args!(
+                "FAULT {} crashes after {completed} of {operations} disk operations",
+                cluster::name(node)
             ));
+            cluster.replace_disk_of_member(node, replay.image(CrashMode::Process, self.rng.next_u64()));
+            self.crash(cluster, node, mode);
+        } else if has_exited || is_overdue {
+            self.crash(cluster, node, CrashMode::Process);
         }
-    }
-}
-
-/// Returns a random crash, network partition or disk fault. Regression seeds depend on the exact sequence of RNG calls
-/// in a single-broker run, so do not change it.
-fn basic_fault(random: &Random, clients: usize) -> Fault {
-    let pick = |n: u64| random.next_u64() % n;
-    match pick(10) {
-        0..=4 => {
-            let modes =
-                [CrashMode::Process, CrashMode::Mixed].into_iter().chain(CrashMode::POWER_LOSS).collect::<Vec<_>>();
-            Fault::Crash { mode: modes[pick(modes.len() as u64) as usize], down_ms: pick(1_500) }
+        if before != self.processes[node] {
+            let fault = Fault::Down { node, outage: Outage::Crash(CrashMode::Process), damage: None };
+            self.active.push(ScheduledFault { at_ms: now_ms, until_ms: now_ms + RESTART_DELAY_MS, fault });
         }
-        5..=7 => Fault::Partition { client: CLIENTS[pick(clients as u64) as usize], duration_ms: 100 + pick(3_000) },
-        8 => Fault::Disk { call: DiskCall::SyncData, failure: Failure::Eio },
-        _ => Fault::Disk { call: DiskCall::Write, failure: if pick(2) == 0 { Failure::Eio } else { Failure::NoSpace } },
+        let keeps_down = |active: &ScheduledFault| matches!(active.fault, Fault::Down { node: n, .. } if n == node);
+        if self.processes[node] == Process::Down && !self.active.iter().any(keeps_down) {
+            cluster.disk(node).clear_faults();
+            for damage in std::mem::take(&mut self.damage[node]) {
+                self.saboteur.damage(cluster, node, damage);
+            }
+            cluster.boot(node);
+            self.processes[node] = Process::Running;
+        }
+        before != self.processes[node]
     }
-}
 
-/// Returns a random fault of a type that is only used in simulations with more than one broker.
-fn multi_broker_fault(random: &Random) -> Fault {
-    let pick = |n: u64| random.next_u64() % n;
-    let client = CLIENTS[pick(CLIENTS.len() as u64) as usize];
-    match pick(12) {
-        0..=2 => Fault::Stop { down_ms: pick(1_000) },
-        3..=5 => Fault::Pause { duration_ms: 100 + pick(4_000) },
-        6..=8 => Fault::OneWay { client, drops_responses: pick(2) == 0, duration_ms: 100 + pick(3_000) },
-        9..=10 => Fault::Slow { client, latency_ms: 20 + pick(300) },
-        // Disk replacement is chosen rarely, because the broker's simulated clients stop for the rest of the run once
-        // their data is lost.
-        _ => Fault::ReplaceDisk { is_empty: pick(2) == 0, down_ms: pick(1_000) },
+    /// Sets every link and machine to the state that the active faults imply.
+    fn apply_active(&mut self, cluster: &Cluster) {
+        let nodes = self.processes.len();
+        self.hosts = cluster.network().host_count();
+        cluster.network().heal_links();
+        let (mut timings, mut paused) = (vec![DiskTiming::default(); nodes], vec![false; nodes]);
+        for node in 0..nodes {
+            let (machine, disk) = (cluster.machine(node), cluster.disk(node));
+            machine.set_clock_jump(0);
+            machine.network().lookup_delay = Duration::ZERO;
+            machine.network().dns_overrides.clear();
+            disk.clear_faults();
+            disk.set_capacity(self.capacities[node].unwrap_or(CAPACITY));
+        }
+        for ScheduledFault { at_ms, until_ms, fault } in &self.active {
+            match *fault {
+                Fault::Down { .. } | Fault::FullDisk { .. } | Fault::ReplacedMetadata => {}
+                Fault::InterruptJob { node, operations, .. } => {
+                    timings[node].interrupt_at_operations = Some(operations)
+                }
+                Fault::Pause { node } => paused[node] = true,
+                Fault::Links { ref pairs, link } => {
+                    let hosts = |index| if index == nodes { nodes..self.hosts } else { index..index + 1 };
+                    for (from, to) in pairs.iter().flat_map(|(from, to)| hosts(*from).map(move |from| (from, *to))) {
+                        hosts(to).for_each(|to| cluster.network().set_link(from, to, link));
+                    }
+                }
+                Fault::Dns { node, delay_ms, fails } => {
+                    let mut network = cluster.machine(node).network();
+                    network.lookup_delay = Duration::from_millis(delay_ms);
+                    network.dns_overrides.extend((0..nodes).filter(|_| fails).map(|node| (cluster::name(node), None)));
+                }
+                Fault::SlowDisk { node, delay_ms: Some(delay_ms) } => timings[node].delay_ms = delay_ms,
+                Fault::SlowDisk { node, delay_ms: None } => timings[node].stalled_until_ms = *until_ms,
+                Fault::FailingDisk { node, call, failure, after, times } => {
+                    cluster.disk(node).inject_fault(FaultRule {
+                        call,
+                        path_contains: String::new(),
+                        after,
+                        times,
+                        failure,
+                    });
+                }
+                Fault::IgnoredFsync { node } => {
+                    for partition in 0..PARTITIONS {
+                        cluster.disk(node).inject_fault(FaultRule {
+                            call: DiskCall::SyncData,
+                            path_contains: format!("{DATA_DIR}/{TOPIC}-{partition}/0"),
+                            after: 0,
+                            times: u64::MAX,
+                            failure: Failure::LyingSync,
+                        });
+                    }
+                }
+                Fault::WrongClock { node, jump_ms, drift } => {
+                    cluster.machine(node).set_clock_error(ClockError { jump_ms, drift, since_ms: *at_ms });
+                }
+            }
+        }
+        for node in 0..nodes {
+            let machine = cluster.machine(node);
+            machine.set_disk_timing(timings[node]);
+            if paused[node] { machine.pause() } else { machine.resume() }
+        }
     }
 }

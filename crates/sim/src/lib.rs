@@ -4,41 +4,43 @@
 //! The same seed always produces the same trace, line by line. This crate is only used by tests and is never part of
 //! the released binary.
 //!
-//! - [`run`] simulates standalone brokers under random faults, and [`quorum::run`] simulates a multi-node cluster. Both
-//!   return a [`SimulationResult`].
+//! - [`run`] simulates the [`plan::Plan`] of a seed: a cluster of random size with random settings, workloads and faults.
 //! - [`standalone::simulate`] and [`script::simulate`] run a scripted test against one or several brokers.
-//! - [`cluster::Cluster`] steps the simulation and injects faults.
+//! - [`cluster::Cluster`] runs the brokers and injects faults.
 //! - [`threads::on_threads`] runs a broker on real threads for concurrency tests, which are not deterministic.
 //!
 //! # Examples
 //!
 //! ```
-//! // Run one broker and its clients under the fault schedule of seed 0.
-//! let result = chronik_sim::run(0, 1);
+//! let plan = chronik_sim::plan::Plan::new(0);
+//! let result = chronik_sim::run(&plan);
 //! assert!(result.violations.is_empty());
 //!
 //! // The same seed replays identically.
-//! assert_eq!(chronik_sim::run(0, 1).trace, result.trace);
+//! assert_eq!(chronik_sim::run(&plan).trace, result.trace);
 //! ```
 #![cfg(feature = "simulator")]
 
 mod checks;
 mod clients;
 pub mod cluster;
-mod fault_driver;
+mod damage;
+mod executor;
 mod faults;
 pub mod files;
 mod history;
-mod independent;
 mod machine;
+mod network;
 pub mod network_faults;
-pub mod quorum;
+pub mod plan;
 pub mod script;
 mod settings;
 mod sim_env;
+mod simulation;
 pub mod standalone;
 pub mod threads;
 mod trace;
 mod watchdog;
 
-pub use independent::{SimulationResult, run};
+pub use simulation::{SimulationResult, run};
+pub use trace::LogSites;

@@ -1,31 +1,27 @@
-//! A simulated machine: a host name, clock offsets, and a set of tasks that can be paused.
+//! A simulated machine: a host on the network, its clocks, the speed of its disk, and the tasks of its process.
 //!
-//! The machine tracks which task is running and which are waiting, so that a stalled simulation can be diagnosed. It
-//! also determines the order of tasks that are woken during the same poll, because some primitives, such as Tokio's
-//! `watch` channel, wake their waiters in a nondeterministic order.
+//! The machine tracks which task is running and which are waiting, so that a stalled simulation can be diagnosed.
 
-use std::backtrace::{Backtrace, BacktraceStatus};
+use std::backtrace::Backtrace;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::future::Future;
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
+use std::sync::{Arc, LazyLock};
+use std::task::Poll;
 use std::time::Duration;
 
 use chronik_env::net::BoxFuture;
-use chronik_protocol::rng::Rng;
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::executor::{Inbox, TaskId, elapsed_ms};
+use crate::network::{HostId, Network};
 use crate::network_faults::NetworkFaults;
-use crate::sim_env::elapsed_ms;
 
-/// The maximum number of task polls per machine within one simulated millisecond. More polls indicate a busy loop,
-/// which would prevent simulated time from advancing.
-const MAX_POLLS_PER_MS: u64 = 1_000_000;
 /// The maximum number of waiting tasks listed in a report.
 const MAX_REPORTED_TASKS: usize = 20;
+
+/// Whether reports say where each task was spawned. This makes the simulation several times slower.
+static HAS_BACKTRACES: LazyLock<bool> = LazyLock::new(|| std::env::var_os("CHRONIK_SIM_BACKTRACES").is_some());
 
 thread_local! {
     static RUNNING: RefCell<Option<Machine>> = const { RefCell::new(None) };
@@ -37,34 +33,54 @@ pub struct Machine(Arc<Inner>);
 
 struct Inner {
     name: String,
+    host: HostId,
     /// The offset of the wall clock from true time, in milliseconds. Positive values are ahead.
     wall_offset_ms: i64,
     /// The reading of the monotonic clock at the start of the simulation, in milliseconds.
     monotonic_offset_ms: u64,
     state: Mutex<State>,
-    network: Mutex<NetworkFaults>,
+    faults: Mutex<NetworkFaults>,
+    network: Arc<Network>,
+    inbox: Arc<Inbox>,
 }
 
 #[derive(Default)]
 struct State {
+    /// The number of processes that have ended on this machine.
+    process: u64,
     is_paused: bool,
-    /// The wakers of tasks that were polled while the machine was paused.
-    suspended: Vec<Waker>,
-    tasks: BTreeMap<u64, Task>,
-    last_task: u64,
-    /// The ID of the task that is being polled.
-    running: Option<u64>,
-    /// The tasks woken during the current poll. Their wakeups are deferred until the poll ends.
-    woken: BTreeMap<u64, Waker>,
-    /// The state of the RNG that picks the wakeup order when one task poll wakes several other tasks.
-    rng_state: u64,
-    /// The current simulated millisecond and the number of task polls within it, for detecting busy loops.
-    polls: (u64, u64),
-    busy_loop: Option<String>,
-    /// The injected wall clock jump, in milliseconds.
-    jump_ms: i64,
-    /// The extra latency added to every blocking job, to simulate a slow disk.
-    disk_delay: Duration,
+    /// See [`DiskTiming::interrupt_at_operations`].
+    is_interrupted: bool,
+    /// The tasks that became ready while the machine was paused.
+    suspended: Vec<TaskId>,
+    tasks: BTreeMap<TaskId, TaskInfo>,
+    /// The task that is being polled.
+    running: Option<TaskId>,
+    /// Whether a task was polled since the last call to [`Machine::take_has_run`].
+    has_run: bool,
+    clock_error: ClockError,
+    disk: DiskTiming,
+}
+
+/// An injected error of the wall clock.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ClockError {
+    pub jump_ms: i64,
+    /// The number of milliseconds that the clock gains in each millisecond after `since_ms`.
+    pub drift: i64,
+    pub since_ms: u64,
+}
+
+/// The injected faults that affect a machine's blocking jobs.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DiskTiming {
+    /// The extra latency of every job, in milliseconds.
+    pub delay_ms: u64,
+    /// The simulated time in milliseconds before which no new job completes.
+    pub stalled_until_ms: u64,
+    /// If set, no task runs after the next job that performs at least this many disk operations. The disk's history
+    /// then contains that job's operations, so that the machine can crash between two of them.
+    pub interrupt_at_operations: Option<usize>,
 }
 
 /// The type of a task: an async task or a blocking job.
@@ -75,17 +91,31 @@ pub enum TaskKind {
     Job,
 }
 
-struct Task {
+/// The description of a task in reports.
+pub struct TaskInfo {
     kind: TaskKind,
     started_ms: u64,
-    spawned_by: Backtrace,
+    spawned_by: Option<Box<Backtrace>>,
+}
+
+impl TaskInfo {
+    pub fn new(kind: TaskKind) -> Self {
+        let spawned_by = HAS_BACKTRACES.then(|| Box::new(Backtrace::force_capture()));
+        TaskInfo { kind, started_ms: elapsed_ms(), spawned_by }
+    }
 }
 
 impl Machine {
-    /// Creates a machine whose wall clock and monotonic clock are ahead by the given offsets, in milliseconds.
-    pub fn new(name: &str, wall_offset_ms: i64, monotonic_offset_ms: u64) -> Self {
-        let (state, network) = (Mutex::default(), Mutex::default());
-        Machine(Arc::new(Inner { name: name.to_owned(), wall_offset_ms, monotonic_offset_ms, state, network }))
+    pub(crate) fn new(
+        name: &str,
+        wall_offset_ms: i64,
+        monotonic_offset_ms: u64,
+        network: Arc<Network>,
+        inbox: Arc<Inbox>,
+    ) -> Self {
+        let (state, faults, host) = (Mutex::default(), Mutex::default(), network.add_host(name));
+        let name = name.to_owned();
+        Machine(Arc::new(Inner { name, host, wall_offset_ms, monotonic_offset_ms, state, faults, network, inbox }))
     }
 
     /// Returns the machine whose task is being polled on this thread, if any.
@@ -97,26 +127,41 @@ impl Machine {
         &self.0.name
     }
 
+    /// Returns the network that this machine is attached to, and the machine's ID in it.
+    pub(crate) fn host(&self) -> (&Arc<Network>, HostId) {
+        (&self.0.network, self.0.host)
+    }
+
     /// Returns the faults and counters of this machine's DNS lookups and outgoing connections.
     pub fn network(&self) -> MutexGuard<'_, NetworkFaults> {
-        self.0.network.lock()
+        self.0.faults.lock()
     }
 
     pub fn wall_offset_ms(&self) -> i64 {
-        self.0.wall_offset_ms + self.0.state.lock().jump_ms
+        let ClockError { jump_ms, drift, since_ms } = self.0.state.lock().clock_error;
+        self.0.wall_offset_ms + jump_ms + drift * elapsed_ms().saturating_sub(since_ms) as i64
     }
 
-    /// Shifts the wall clock by `jump_ms` milliseconds, replacing any previous jump. Zero restores the original time.
+    /// Shifts the wall clock by `jump_ms` milliseconds, replacing any previous error. Zero restores the original time.
     pub fn set_clock_jump(&self, jump_ms: i64) {
-        self.0.state.lock().jump_ms = jump_ms;
+        self.set_clock_error(ClockError { jump_ms, ..ClockError::default() });
     }
 
-    pub fn disk_delay(&self) -> Duration {
-        self.0.state.lock().disk_delay
+    pub(crate) fn set_clock_error(&self, error: ClockError) {
+        self.0.state.lock().clock_error = error;
     }
 
+    /// Adds `delay` to every blocking job that starts from now on, to simulate a slow disk.
     pub fn set_disk_delay(&self, delay: Duration) {
-        self.0.state.lock().disk_delay = delay;
+        self.0.state.lock().disk.delay_ms = delay.as_millis() as u64;
+    }
+
+    pub(crate) fn disk_timing(&self) -> DiskTiming {
+        self.0.state.lock().disk
+    }
+
+    pub(crate) fn set_disk_timing(&self, timing: DiskTiming) {
+        self.0.state.lock().disk = timing;
     }
 
     pub fn monotonic_offset_ms(&self) -> u64 {
@@ -129,83 +174,77 @@ impl Machine {
     }
 
     pub fn resume(&self) {
-        let suspended = {
-            let mut state = self.0.state.lock();
-            state.is_paused = false;
-            std::mem::take(&mut state.suspended)
-        };
-        suspended.into_iter().for_each(Waker::wake);
-    }
-
-    /// Returns a description of the task that is stuck in a busy loop, if any. A task counts as stuck if it is polled
-    /// too many times within one simulated millisecond.
-    pub fn busy_loop(&self) -> Option<String> {
-        self.0.state.lock().busy_loop.clone()
-    }
-
-    /// Wraps `future` so that it is tracked by this machine and only runs while the machine is not paused.
-    pub fn task<T>(&self, kind: TaskKind, future: BoxFuture<'static, T>) -> MachineTask<T> {
         let mut state = self.0.state.lock();
-        state.last_task += 1;
-        let id = state.last_task;
-        // Capturing a backtrace is free unless `RUST_BACKTRACE` is set.
-        let task = Task { kind, started_ms: elapsed_ms(), spawned_by: Backtrace::capture() };
-        state.tasks.insert(id, task);
-        let task_waker = Arc::new(TaskWaker { machine: self.clone(), id, waker: Mutex::new(Waker::noop().clone()) });
-        MachineTask { task_waker, future }
+        state.is_paused = false;
+        self.0.inbox.wake(state.suspended.drain(..));
     }
 
-    /// Returns whether the task may be polled now. If the machine is paused, saves the waker so that `resume` can wake
-    /// the task.
-    fn begin_poll(&self, id: u64, waker: &Waker) -> bool {
+    /// Stops running tasks until the process is ended.
+    pub(crate) fn interrupt(&self) {
+        self.0.state.lock().is_interrupted = true;
+    }
+
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.0.state.lock().is_interrupted
+    }
+
+    /// Returns a number that identifies the machine's current process.
+    pub(crate) fn process(&self) -> u64 {
+        self.0.state.lock().process
+    }
+
+    /// Adds a task that starts after `delay_ms`, unless `process` has ended.
+    pub(crate) fn spawn(&self, process: u64, kind: TaskKind, delay_ms: u64, future: BoxFuture<'static, ()>) {
+        if process == self.process() {
+            self.0.inbox.spawn(self, TaskInfo::new(kind), delay_ms, future);
+        }
+    }
+
+    pub(crate) fn add_task(&self, id: TaskId, info: TaskInfo) {
+        self.0.state.lock().tasks.insert(id, info);
+    }
+
+    /// Ends the current process, and returns its tasks for the executor to drop.
+    pub(crate) fn end_process(&self) -> Vec<TaskId> {
         let mut state = self.0.state.lock();
-        if state.is_paused {
-            state.suspended.push(waker.clone());
-            return false;
-        }
-        let now_ms = elapsed_ms();
-        let polls = if state.polls.0 == now_ms { state.polls.1 + 1 } else { 1 };
-        state.polls = (now_ms, polls);
-        if polls > MAX_POLLS_PER_MS {
-            let task = state.tasks.get(&id).map(|task| describe(id, task)).unwrap_or_default();
-            state.busy_loop.get_or_insert(format!(
-                "{task} is in a busy loop: the machine reached {polls} polls without simulated time advancing"
-            ));
-            return false;
-        }
-        state.running = Some(id);
-        true
+        (state.process, state.is_paused, state.is_interrupted) = (state.process + 1, false, false);
+        state.suspended.clear();
+        std::mem::take(&mut state.tasks).into_keys().collect()
     }
 
-    fn end_poll(&self) {
+    /// Calls `poll` to run the task `id`. If the machine is paused, the task is instead woken when it resumes.
+    pub(crate) fn poll(&self, id: TaskId, poll: impl FnOnce() -> Poll<()>) -> Poll<()> {
+        let mut state = self.0.state.lock();
+        if state.is_paused || state.is_interrupted {
+            state.suspended.push(id);
+            return Poll::Pending;
+        }
+        (state.running, state.has_run) = (Some(id), true);
+        drop(state);
+        let outer = RUNNING.replace(Some(self.clone()));
+        let result = poll();
+        RUNNING.set(outer);
         let mut state = self.0.state.lock();
         state.running = None;
-        let mut woken: Vec<_> = std::mem::take(&mut state.woken).into_values().collect();
-        let mut rng = Rng(state.rng_state);
-        let order: Vec<_> = (0..woken.len()).rev().map(|left| rng.below(left as u64 + 1) as usize).collect();
-        state.rng_state = rng.0;
-        drop(state);
-        order.into_iter().for_each(|next| woken.swap_remove(next).wake());
-    }
-}
-
-/// A task's waker. It defers the wakeup while a task of the same machine is being polled.
-struct TaskWaker {
-    machine: Machine,
-    id: u64,
-    waker: Mutex<Waker>,
-}
-
-impl Wake for TaskWaker {
-    fn wake(self: Arc<Self>) {
-        let waker = self.waker.lock().clone();
-        let mut state = self.machine.0.state.lock();
-        if state.running.is_some() {
-            state.woken.insert(self.id, waker);
-        } else {
-            drop(state);
-            waker.wake();
+        if result.is_ready() {
+            state.tasks.remove(&id);
         }
+        result
+    }
+
+    /// Sets the machine to which code outside the executor's tasks belongs, such as a task that a script spawns with
+    /// Tokio.
+    pub(crate) fn set_default(machine: Option<Machine>) {
+        RUNNING.set(machine);
+    }
+
+    /// Returns whether a task has run since the previous call.
+    pub(crate) fn take_has_run(&self) -> bool {
+        std::mem::take(&mut self.0.state.lock().has_run)
+    }
+
+    pub(crate) fn describe_task(&self, id: TaskId) -> String {
+        self.0.state.lock().tasks.get(&id).map(|task| describe(id, task)).unwrap_or_default()
     }
 }
 
@@ -226,11 +265,11 @@ impl fmt::Display for Machine {
     }
 }
 
-fn describe(id: u64, task: &Task) -> String {
+fn describe(id: TaskId, task: &TaskInfo) -> String {
     let kind = if task.kind == TaskKind::Job { "job" } else { "task" };
-    let location = match task.spawned_by.status() {
-        BacktraceStatus::Captured => spawn_location(&task.spawned_by.to_string()).to_owned(),
-        _ => "set RUST_BACKTRACE=1 to see where it was spawned".to_owned(),
+    let location = match &task.spawned_by {
+        Some(backtrace) => spawn_location(&backtrace.to_string()).to_owned(),
+        None => "set CHRONIK_SIM_BACKTRACES=1 to see where it was spawned".to_owned(),
     };
     format!("{kind} {id}, started at {} ms ({location})", task.started_ms)
 }
@@ -244,92 +283,9 @@ fn spawn_location(backtrace: &str) -> &str {
     locations.find(is_broker_code).unwrap_or("the simulation")
 }
 
-/// A future that is scheduled by a simulated machine.
-pub struct MachineTask<T> {
-    task_waker: Arc<TaskWaker>,
-    future: BoxFuture<'static, T>,
-}
-
-impl<T> Future for MachineTask<T> {
-    type Output = T;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        let task_waker = self.task_waker.clone();
-        if !task_waker.machine.begin_poll(task_waker.id, cx.waker()) {
-            return Poll::Pending;
-        }
-        let _guard = PollGuard::new(&task_waker.machine);
-        task_waker.waker.lock().clone_from(cx.waker());
-        self.future.as_mut().poll(&mut Context::from_waker(&Waker::from(task_waker.clone())))
-    }
-}
-
-impl<T> Drop for MachineTask<T> {
-    fn drop(&mut self) {
-        self.task_waker.machine.0.state.lock().tasks.remove(&self.task_waker.id);
-    }
-}
-
-/// A guard that marks a machine as running for the duration of one poll, and clears the mark even if the poll panics.
-struct PollGuard(Machine);
-
-impl PollGuard {
-    fn new(machine: &Machine) -> Self {
-        RUNNING.set(Some(machine.clone()));
-        PollGuard(machine.clone())
-    }
-}
-
-impl Drop for PollGuard {
-    fn drop(&mut self) {
-        RUNNING.set(None);
-        self.0.end_poll();
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
-    use std::sync::Arc;
-    use std::sync::atomic::{AtomicU64, Ordering};
-
     use super::*;
-
-    /// Returns a task that never completes, and a counter of how often it has been polled.
-    fn counting_task(machine: &Machine) -> (MachineTask<()>, Arc<AtomicU64>) {
-        let polls = Arc::new(AtomicU64::new(0));
-        let counted = polls.clone();
-        let count = std::future::poll_fn(move |_| {
-            counted.fetch_add(1, Ordering::Relaxed);
-            Poll::Pending
-        });
-        (machine.task(TaskKind::Task, Box::pin(count)), polls)
-    }
-
-    #[test]
-    fn paused_machine_does_not_poll_tasks() {
-        let machine = Machine::new("m", 0, 0);
-        let (task, polls) = counting_task(&machine);
-        let (mut task, mut cx) = (pin!(task), Context::from_waker(Waker::noop()));
-        machine.pause();
-        assert!(task.as_mut().poll(&mut cx).is_pending());
-        assert_eq!(polls.load(Ordering::Relaxed), 0);
-        machine.resume();
-        assert!(task.as_mut().poll(&mut cx).is_pending());
-        assert_eq!(polls.load(Ordering::Relaxed), 1);
-    }
-
-    #[test]
-    fn busy_loop_is_stopped_and_reported() {
-        let machine = Machine::new("m", 0, 0);
-        let (task, polls) = counting_task(&machine);
-        let (mut task, mut cx) = (pin!(task), Context::from_waker(Waker::noop()));
-        for _ in 0..MAX_POLLS_PER_MS + 5 {
-            assert!(task.as_mut().poll(&mut cx).is_pending());
-        }
-        assert_eq!(polls.load(Ordering::Relaxed), MAX_POLLS_PER_MS);
-        assert!(machine.busy_loop().expect("the busy loop should be detected").starts_with("task 1, "));
-    }
 
     #[test]
     fn spawn_location_skips_env_and_sim_frames() {

@@ -22,9 +22,8 @@ pub struct NetworkFaults {
     pub connection_attempts: usize,
 }
 
-/// Resolves `host` on the running machine.
-pub(crate) async fn resolve(host: &str) -> io::Result<IpAddr> {
-    let Some(machine) = Machine::running() else { return Ok(turmoil::lookup(host)) };
+/// Resolves `host` on `machine`.
+pub(crate) async fn resolve(machine: &Machine, host: &str) -> io::Result<IpAddr> {
     let delay = machine.network().lookup_delay;
     if !delay.is_zero() {
         machine.network().running_lookups += 1;
@@ -32,14 +31,13 @@ pub(crate) async fn resolve(host: &str) -> io::Result<IpAddr> {
         machine.network().running_lookups -= 1;
     }
     let target = machine.network().dns_overrides.get(host).cloned().unwrap_or_else(|| Some(host.to_owned()));
-    target.map(turmoil::lookup).ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "unknown host"))
+    let ip = target.and_then(|target| machine.host().0.lookup(&target));
+    ip.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "unknown host"))
 }
 
-/// Counts a connection attempt of the running machine, and returns whether the attempt must hang.
-pub(crate) fn attempt_is_blocked(ip: IpAddr) -> bool {
-    Machine::running().is_some_and(|machine| {
-        let mut network = machine.network();
-        network.connection_attempts += 1;
-        network.blocked_hosts.iter().any(|host| turmoil::lookup(host.as_str()) == ip)
-    })
+/// Counts a connection attempt of `machine`, and returns whether the attempt must hang.
+pub(crate) fn attempt_is_blocked(machine: &Machine, ip: IpAddr) -> bool {
+    let mut faults = machine.network();
+    faults.connection_attempts += 1;
+    faults.blocked_hosts.iter().any(|host| machine.host().0.lookup(host) == Some(ip))
 }

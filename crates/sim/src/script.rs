@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::{self, Cluster, EnvFactory, Options, PORT};
+pub use crate::sim_env::address_of;
 use crate::sim_env::{self, SimNet};
 
 /// The host name and client ID of the simulated client that runs a test's steps.
@@ -33,7 +34,7 @@ pub struct Brokers {
 }
 
 impl Brokers {
-    /// Runs `action` on the [`Cluster`] between two simulation steps and returns its result.
+    /// Runs `action` on the [`Cluster`] and returns its result one simulated millisecond later.
     ///
     /// # Panics
     ///
@@ -45,7 +46,9 @@ impl Brokers {
             let _ = done.send(action(cluster));
         };
         self.actions.borrow_mut().push_back(Box::new(action));
-        result.await.expect("the simulation should still be running")
+        let result = result.await.expect("the simulation should still be running");
+        sleep(Duration::from_millis(1)).await;
+        result
     }
 
     /// Waits until a broker has started.
@@ -101,7 +104,7 @@ async fn connect_with_retry<T, F: Future<Output = io::Result<T>>>(
     let name = cluster::name(node);
     let attempts = async {
         loop {
-            if let Ok(connected) = connect(SocketAddr::new(turmoil::lookup(name.as_str()), port)).await {
+            if let Ok(connected) = connect(address_of(&name, port)).await {
                 return connected;
             }
             sleep(RETRY_BACKOFF).await;
@@ -145,7 +148,9 @@ where
     T: 'static,
     F: Future<Output = T> + 'static,
 {
+    let time_limit = options.time_limit;
     let mut cluster = Cluster::new(options, disks, make_env);
+    (0..cluster.size()).for_each(|node| cluster.boot(node));
     let brokers = Brokers::default();
     let result = Rc::new(RefCell::new(None));
     let (script, slot) = (script(brokers.clone()), result.clone());
@@ -153,7 +158,12 @@ where
         let value = script.await;
         *slot.borrow_mut() = Some(value);
     });
-    while !cluster.step()? {
+    while cluster.running_clients().next().is_some() {
+        let needs_attention = &mut || !brokers.actions.borrow().is_empty() || result.borrow().is_some();
+        cluster.run(time_limit.as_millis() as u64, needs_attention)?;
+        if !needs_attention() {
+            return Err(format!("L1: simulation did not finish within {time_limit:?}\n{}", cluster.report()));
+        }
         while let Some(action) = { brokers.actions.borrow_mut().pop_front() } {
             action(&mut cluster);
         }

@@ -1,22 +1,17 @@
-//! The simulated implementation of `Env`: the clock and network of the `turmoil` simulator crate, a simulated disk, and
-//! single-threaded task execution.
+//! The simulated implementation of `Env`: a machine's clocks, disk and tasks, and the simulated network.
 
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
-use std::time::Duration;
 
 use chronik_env::Env;
 use chronik_env::clock::Clock;
-use chronik_env::net::{BoxFuture, Incoming, ListenOptions, Listener, Net, Stream};
+use chronik_env::net::{BoxFuture, ListenOptions, Listener, Net, Stream};
 use chronik_env::random::Random;
 use chronik_env::sim_disk::SimDisk;
 use chronik_env::task::{Job, Tasks};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use turmoil::net::{TcpListener, TcpStream};
 
+pub use crate::executor::elapsed_ms;
 use crate::machine::{Machine, TaskKind};
 use crate::network_faults;
 
@@ -31,13 +26,8 @@ pub fn env(machine: &Machine, disk: &SimDisk, seed: u64) -> Env {
         random: random.clone(),
         disk: Arc::new(disk.clone()),
         net: Arc::new(SimNet),
-        tasks: Arc::new(SimTasks { machine: machine.clone(), random }),
+        tasks: Arc::new(SimTasks { machine: machine.clone(), process: machine.process(), disk: disk.clone(), random }),
     }
-}
-
-/// Returns the simulated time since the start of the simulation, in milliseconds.
-pub fn elapsed_ms() -> u64 {
-    turmoil::sim_elapsed().unwrap_or_default().as_millis() as u64
 }
 
 /// Returns the true simulated wall clock time, without any machine's offset, in milliseconds since the Unix epoch.
@@ -60,6 +50,8 @@ impl Clock for SimClock {
 /// A task executor with one worker. Blocking jobs run on the simulation thread, one at a time, after a random delay.
 struct SimTasks {
     machine: Machine,
+    process: u64,
+    disk: SimDisk,
     random: Random,
 }
 
@@ -69,114 +61,74 @@ impl Tasks for SimTasks {
     }
 
     fn spawn_on(&self, _worker: usize, future: BoxFuture<'static, ()>) {
-        tokio::spawn(self.machine.task(TaskKind::Task, future));
+        self.machine.spawn(self.process, TaskKind::Task, 0, future);
     }
 
     fn spawn_control(&self, future: BoxFuture<'static, ()>) {
-        tokio::spawn(self.machine.task(TaskKind::Task, future));
+        self.machine.spawn(self.process, TaskKind::Task, 0, future);
     }
 
     fn run_blocking(&self, job: Job) {
-        // The delay models disk latency: up to about 4 ms, and 50 ms for one job in 64.
-        let micros = match self.random.next_u64() % 64 {
-            0 => 50_000,
-            n => n * 64,
+        // The delay models disk latency: up to 4 ms, and 50 ms for one job in 64.
+        let latency_ms = match self.random.next_u64() % 64 {
+            0 => 50,
+            n => 1 + n / 16,
         };
-        let delay = Duration::from_micros(micros) + self.machine.disk_delay();
-        let later = async move {
-            tokio::time::sleep(delay).await;
+        let (timing, machine, disk) = (self.machine.disk_timing(), self.machine.clone(), self.disk.clone());
+        let delay_ms = latency_ms + timing.delay_ms + timing.stalled_until_ms.saturating_sub(elapsed_ms());
+        let run = async move {
+            let Some(operations) = machine.disk_timing().interrupt_at_operations else { return job() };
+            disk.record();
             job();
+            if disk.boundary() >= operations {
+                machine.interrupt();
+            }
         };
-        tokio::spawn(self.machine.task(TaskKind::Job, Box::pin(later)));
+        self.machine.spawn(self.process, TaskKind::Job, delay_ms, Box::pin(run));
     }
 }
 
+/// The network interface of the machine whose task is running.
 pub struct SimNet;
+
+fn running() -> Machine {
+    Machine::running().expect("only the tasks of a simulation should use its network")
+}
 
 impl Net for SimNet {
     fn bind(&self, addr: SocketAddr, _options: ListenOptions) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
-            let listener = TcpListener::bind(addr).await?;
-            Ok(Box::new(SimListener(listener)) as Box<dyn Listener>)
+            let machine = running();
+            let (network, host) = machine.host();
+            network.bind(host, addr)
         })
     }
 
     fn connect(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
-            if network_faults::attempt_is_blocked(addr.ip()) {
+            let machine = running();
+            if network_faults::attempt_is_blocked(&machine, addr.ip()) {
                 std::future::pending::<()>().await;
             }
-            let stream = TcpStream::connect(addr).await?;
-            Ok(Box::new(SimStream(stream)) as Box<dyn Stream>)
+            let (network, host) = machine.host();
+            network.connect(host, addr).await
         })
     }
 
     fn host_name(&self) -> String {
-        Machine::running().map_or_else(|| "localhost".to_owned(), |machine| machine.name().to_owned())
+        running().name().to_owned()
     }
 
     fn resolve<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        Box::pin(async move { Ok(vec![SocketAddr::new(network_faults::resolve(host).await?, port)]) })
+        Box::pin(async move { Ok(vec![SocketAddr::new(network_faults::resolve(&running(), host).await?, port)]) })
     }
 }
 
-struct SimListener(TcpListener);
-
-impl Listener for SimListener {
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.0.local_addr()
-    }
-
-    fn accept(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Incoming>>> {
-        Box::pin(async move {
-            let (stream, peer) = self.0.accept().await?;
-            let local = stream.local_addr()?;
-            Ok(Box::new(SimIncoming { stream, peer, local }) as Box<dyn Incoming>)
-        })
-    }
-}
-
-struct SimIncoming {
-    stream: TcpStream,
-    peer: SocketAddr,
-    local: SocketAddr,
-}
-
-impl Incoming for SimIncoming {
-    fn peer(&self) -> SocketAddr {
-        self.peer
-    }
-
-    fn local(&self) -> SocketAddr {
-        self.local
-    }
-
-    fn into_stream(self: Box<Self>) -> io::Result<Box<dyn Stream>> {
-        Ok(Box::new(SimStream(self.stream)))
-    }
-}
-
-/// A simulated TCP stream. It has no zero-copy path, so file contents are read into memory and then written.
-struct SimStream(TcpStream);
-
-impl Stream for SimStream {}
-
-impl AsyncRead for SimStream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
-    }
-}
-
-impl AsyncWrite for SimStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, buf)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
-    }
+/// Returns the address of `port` on a simulated host, regardless of DNS faults.
+///
+/// # Panics
+///
+/// Panics if the simulation has no such host.
+pub fn address_of(host: &str, port: u16) -> SocketAddr {
+    SocketAddr::new(running().host().0.lookup(host).unwrap_or_else(|| panic!("there is no host {host}")), port)
 }

@@ -1,5 +1,6 @@
 //! The trace of a simulation: broker log lines, client events, faults and violations in one ordered list.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 use std::sync::Arc;
 
@@ -10,7 +11,11 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::{DefaultGuard, Interest};
 use tracing::{Event, Metadata, Subscriber};
 
+use crate::executor::elapsed_ms;
 use crate::machine::Machine;
+
+/// For the source file and line of each log statement, the number of times that it was reached.
+pub type LogSites = BTreeMap<(&'static str, u32), u64>;
 
 /// A handle to a simulation's trace. Clones share the same lines.
 #[derive(Clone, Default)]
@@ -18,21 +23,15 @@ pub struct Trace(Arc<Mutex<Lines>>);
 
 #[derive(Default)]
 struct Lines {
-    now_ms: u64,
+    sites: LogSites,
     lines: Vec<String>,
     violations: Vec<String>,
 }
 
 impl Trace {
-    /// Sets the simulated time, in milliseconds, that prefixes subsequent lines.
-    pub fn set_time(&self, now_ms: u64) {
-        self.0.lock().now_ms = now_ms;
-    }
-
     pub fn note(&self, text: impl fmt::Display) {
-        let mut trace = self.0.lock();
-        let line = format!("{} {text}", trace.now_ms);
-        trace.lines.push(line);
+        let line = format!("{} {text}", elapsed_ms());
+        self.0.lock().lines.push(line);
     }
 
     /// Records an invariant violation. `text` should start with the invariant's ID.
@@ -43,6 +42,14 @@ impl Trace {
 
     pub fn violations(&self) -> Vec<String> {
         self.0.lock().violations.clone()
+    }
+
+    pub fn has_violations(&self) -> bool {
+        !self.0.lock().violations.is_empty()
+    }
+
+    pub fn take_sites(&self) -> LogSites {
+        std::mem::take(&mut self.0.lock().sites)
     }
 
     pub fn take(&self) -> Vec<String> {
@@ -93,6 +100,9 @@ impl Subscriber for TraceSubscriber {
             let mut text = EventText(String::new());
             event.record(&mut text);
             self.0.note(format_args!("{} {}{}", machine.name(), event.metadata().level(), text.0));
+            if let Some(site) = event.metadata().file().zip(event.metadata().line()) {
+                *self.0.0.lock().sites.entry(site).or_default() += 1;
+            }
         }
     }
 

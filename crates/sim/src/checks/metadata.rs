@@ -84,6 +84,17 @@ impl MetadataChecker {
         self.requested_partitions.insert(topic.to_owned(), partitions);
     }
 
+    /// Forgets the acknowledged writes that concern a topic that a client is about to delete, and returns its ID.
+    pub fn expect_deletion(&mut self, topic: &str) -> TopicId {
+        let is_kept = |write: &AckedWrite| match write {
+            AckedWrite::Topic(name)
+            | AckedWrite::Config { topic: name, .. }
+            | AckedWrite::Committed { topic: name, .. } => name != topic,
+        };
+        self.clusters.values_mut().for_each(|cluster| cluster.acked.retain(|write, _| is_kept(write)));
+        self.newest_image().and_then(|image| Some(image.topic(topic)?.id)).unwrap_or_default()
+    }
+
     /// Records that `node` acknowledged a metadata write of `value`. Returns a violation if the cluster's newest
     /// metadata image does not contain the write.
     pub fn record_ack(&mut self, node: &str, write: AckedWrite, value: i64) -> Vec<String> {
@@ -202,9 +213,14 @@ impl MetadataChecker {
         behind.map(text).into_iter().collect()
     }
 
-    /// Forgets the state of one cluster member whose disk was replaced, so that it may publish older images again.
-    pub fn forget_node(&mut self, node: &str) {
-        self.nodes.remove(node);
+    /// Returns the newest metadata image that any node has published. The simulation must have only one cluster.
+    pub fn newest_image(&self) -> Option<Arc<Image>> {
+        self.clusters.values().find_map(|cluster| cluster.newest.clone())
+    }
+
+    /// Returns the number of different cluster IDs that the nodes have published.
+    pub fn cluster_count(&self) -> usize {
+        self.clusters.len()
     }
 
     /// Forgets all images and acknowledged writes of the cluster of `node`. Used when a standalone broker's disk is

@@ -1,6 +1,6 @@
 //! Checkers for the invariants that must hold under any fault. They observe from outside, so brokers cannot see them.
 //!
-//! [`metadata`] inspects the metadata image of every node once per simulated millisecond. It compares the images of all
+//! [`metadata`] inspects the metadata image of every node whenever it has changed. It compares the images of all
 //! nodes that have the same cluster ID, including across restarts. The other checkers examine the responses that
 //! clients receive.
 //!
@@ -24,7 +24,7 @@
 //! | G3 | A partition is owned by at most one group member at a time | [`groups`] |
 //! | G4 | A group has one coordinator at a time | [`committed`] |
 //!
-//! [`records`] checks the data invariants D1 to D5, D8 and D12, which are listed in docs/testing.md.
+//! [`records`] checks the data invariants D1 to D5, D8, D12 and D13, which are listed in docs/testing.md.
 
 pub mod committed;
 pub mod groups;

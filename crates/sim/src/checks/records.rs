@@ -23,7 +23,10 @@ pub struct RecordChecker {
     idempotent: BTreeMap<u32, bool>,
     /// Every record that any read has returned.
     seen: BTreeMap<Position, RecordId>,
-    /// The log start offset of each partition, which DeleteRecords requests advance.
+    /// For each partition, the highest end offset that any client has learned from an acknowledgment, a fetch or
+    /// ListOffsets.
+    ends: BTreeMap<i32, i64>,
+    /// The log start offset of each partition, which DeleteRecords requests and retention advance.
     starts: BTreeMap<i32, Register>,
 }
 
@@ -38,6 +41,7 @@ impl RecordChecker {
     ///
     /// Returns an invariant violation if the same record was already acknowledged at a different position.
     pub fn record_ack(&mut self, record: RecordId, position: Position) -> Result<(), String> {
+        self.raise_end((position.0, position.1 + 1));
         match self.acked.insert(record, position) {
             Some(earlier) if earlier != position => {
                 Err(format!("D5: {record:?} was acknowledged at two positions, {earlier:?} and {position:?}"))
@@ -46,11 +50,27 @@ impl RecordChecker {
         }
     }
 
-    /// Returns the offset after the last record that was acknowledged or read in `partition`, or 0 if there is none.
+    /// Returns the highest end offset of `partition` that any client has learned, or 0 if there is none.
     pub fn end(&self, partition: i32) -> i64 {
-        let acked = self.acked.values().filter(|position| position.0 == partition).map(|position| position.1 + 1).max();
-        let seen = self.seen.range((partition, 0)..(partition + 1, 0)).next_back().map(|(position, _)| position.1 + 1);
-        acked.max(seen).unwrap_or(0)
+        self.ends.get(&partition).copied().unwrap_or(0)
+    }
+
+    fn raise_end(&mut self, (partition, offset): Position) {
+        self.ends.insert(partition, offset.max(self.end(partition)));
+    }
+
+    /// Records the latest offset that ListOffsets returned. `known_end` is the value of [`RecordChecker::end`] when the
+    /// request was sent.
+    ///
+    /// # Errors
+    ///
+    /// Describes the violation if the offset went backward.
+    pub fn check_latest(&mut self, known_end: i64, (partition, offset): Position) -> Result<(), String> {
+        self.raise_end((partition, offset));
+        if offset < known_end {
+            return Err(format!("D13: the latest offset of partition {partition} fell from {known_end} to {offset}"));
+        }
+        Ok(())
     }
 
     /// Returns the linearizability checker ([`Register`]) for the log start offset of `partition`. It tracks which
@@ -83,6 +103,7 @@ impl RecordChecker {
     /// never wrote to this topic.
     pub fn record_read(&mut self, position: Position, record: RecordId) -> Result<(), String> {
         self.check_topic(position, record)?;
+        self.raise_end((position.0, position.1 + 1));
         let earlier = *self.seen.entry(position).or_insert(record);
         if earlier == record {
             return Ok(());

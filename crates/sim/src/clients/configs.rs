@@ -18,13 +18,14 @@ const KEY: &str = "retention.ms";
 const DEFAULT: i64 = 7 * 24 * 3600 * 1000;
 const TOPIC_RESOURCE: i8 = 2;
 
-/// Increases a topic's `retention.ms` in a loop. If the result of a request is unknown, moves on to a new topic,
+/// Increases a topic's `retention.ms` in a loop. If a request fails, moves on to a new topic,
 /// because the delayed request could otherwise overwrite a later value.
 pub async fn increment(run: RunContext) {
-    let mut client = Client::new(&run, "configurer");
+    let mut client = Client::new(&run);
     for number in 0.. {
         let topic = format!("configured-{number}");
-        create(&mut client, &topic, 1).await;
+        client.use_random_broker();
+        create(&mut client, &topic, 1, 1, &[]).await;
         let register = Register::new(format!("M7: {KEY} of {topic}"), DEFAULT);
         run.history.lock().configs.insert(topic.clone(), register);
         for value in DEFAULT + 1.. {
@@ -37,12 +38,9 @@ pub async fn increment(run: RunContext) {
                     update_register(&run, &topic, |register| register.confirm_write(value));
                     run.record_ack(AckedWrite::Config { topic: topic.clone(), key: KEY }, value);
                 }
-                Some(error) => {
-                    run.trace.note(format_args!("config change for topic {topic} was rejected with error code {error}"))
-                }
-                None => break,
+                _ => break,
             }
-            sleep(Duration::from_millis(run.random.next_u64() % 400)).await;
+            sleep(Duration::from_millis(run.below(400))).await;
         }
     }
 }
@@ -50,19 +48,19 @@ pub async fn increment(run: RunContext) {
 /// Repeatedly reads `retention.ms` until the run ends. Among the topics whose config the workload changes, it reads the
 /// one whose name sorts last.
 pub async fn watch(run: RunContext) {
-    let mut client = Client::new(&run, "watcher");
+    let mut client = Client::new(&run);
     while !run.is_over() {
         let newest = run.history.lock().configs.keys().next_back().cloned();
         if let Some(topic) = newest {
             read(&mut client, &topic).await;
         }
-        sleep(Duration::from_millis(run.random.next_u64() % 200)).await;
+        sleep(Duration::from_millis(run.below(200))).await;
     }
 }
 
 /// Checks, after all faults have ended, that no acknowledged config change was lost.
 pub async fn audit(run: &RunContext) {
-    let mut client = Client::new(run, "auditor");
+    let mut client = Client::new(run);
     let topics: Vec<_> = run.history.lock().configs.keys().cloned().collect();
     for topic in topics {
         while read(&mut client, &topic).await.is_none() {}

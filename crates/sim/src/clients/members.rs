@@ -52,8 +52,8 @@ fn group_id() -> GroupId {
 }
 
 /// Runs a group member until the run ends. The member occasionally leaves and rejoins with a new member ID.
-pub async fn run_member(run: RunContext, number: u32) {
-    let client = Client::new(&run, &format!("member-{number}"));
+pub async fn run_member(run: RunContext) {
+    let client = Client::new(&run);
     let mut member = Member { run: run.clone(), client, id: StrBytes::default(), generation: -1 };
     while !run.is_over() {
         let earlier = (member.id.clone(), member.generation);
@@ -73,9 +73,21 @@ pub async fn run_member(run: RunContext, number: u32) {
     member.leave().await;
 }
 
+/// Reads the committed offsets until the run ends. The client stays with a coordinator until it returns an error, so it
+/// keeps querying a coordinator that was replaced.
+pub async fn watch(run: RunContext) {
+    let mut client = Client::new(&run);
+    while !run.is_over() {
+        if fetch_offset(&mut client, run.below(PARTITIONS as u64) as i32).await.is_none() {
+            client.use_coordinator(GROUP).await;
+        }
+        sleep(Duration::from_millis(run.below(200))).await;
+    }
+}
+
 /// Checks, after all faults have ended, that no acknowledged offset commit was lost.
 pub async fn audit(run: &RunContext) {
-    let mut client = Client::new(run, "auditor");
+    let mut client = Client::new(run);
     for partition in 0..PARTITIONS {
         client.use_coordinator(GROUP).await;
         while fetch_offset(&mut client, partition).await.is_none() {
@@ -140,7 +152,9 @@ impl Member {
                     Some(0) => {
                         self.run.history.lock().group.committed(*partition).confirm_write(*offset);
                         let (group_id, topic) = (GROUP.to_owned(), self.run.topic.to_owned());
-                        self.run.record_ack(AckedWrite::Committed { group_id, topic, partition: *partition }, *offset);
+                        self.client
+                            .run
+                            .record_ack(AckedWrite::Committed { group_id, topic, partition: *partition }, *offset);
                     }
                     Some(_) => return StopReason::Rejoin,
                     None => return StopReason::Leave,
@@ -152,7 +166,7 @@ impl Member {
             if self.run.random.next_u64().is_multiple_of(MEAN_ROUNDS_BEFORE_LEAVE) {
                 return StopReason::Leave;
             }
-            sleep(Duration::from_millis(20 + self.run.random.next_u64() % 200)).await;
+            sleep(Duration::from_millis(20 + self.run.below(200))).await;
         }
         StopReason::Leave
     }
@@ -166,7 +180,7 @@ impl Member {
             .with_generation_id_or_member_epoch(generation)
             .with_member_id(self.id.clone())
             .with_topics(vec![topic]);
-        let request_offset = self.run.newest_offset();
+        let request_offset = self.client.run.newest_offset();
         let response = self.client.call(&request, 6).await?;
         let error = response.topics.first()?.partitions.first()?.error_code;
         if error == 0 {
@@ -188,7 +202,7 @@ impl Member {
             .with_group_id(group_id())
             .with_generation_id(self.generation)
             .with_member_id(self.id.clone());
-        let (sent_ms, request_offset) = (elapsed_ms(), self.run.newest_offset());
+        let (sent_ms, request_offset) = (elapsed_ms(), self.client.run.newest_offset());
         let error = self.client.call(&request, 2).await?.error_code;
         // A former coordinator that has not yet learned of its replacement also responds with success. Such a heartbeat
         // is ignored, because it does not extend the session on the new coordinator.

@@ -1,16 +1,17 @@
 //! Simulated client workloads. Each runs in a loop while faults are injected, and most verify the final state afterward
 //! (the audit).
 
-pub mod cluster_wide;
+pub mod commits;
+pub mod compaction;
 pub mod configs;
 pub mod members;
+pub mod offsets;
 pub mod reassignments;
 pub mod records;
 pub mod recreated_topics;
 pub mod stale_requests;
 pub mod topics;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,9 +26,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::checks::metadata::{AckedWrite, MetadataChecker};
 use crate::cluster::{self, Cluster, PORT};
-use crate::faults::FAULT_PHASE_MS;
 use crate::history::History;
-use crate::sim_env::{SimNet, elapsed_ms};
+use crate::plan::Plan;
+use crate::sim_env::{SimNet, address_of, elapsed_ms};
 use crate::trace::Trace;
 
 /// The name of the test topic, which every simulation creates and whose records it verifies.
@@ -35,10 +36,15 @@ pub(crate) const TOPIC: &str = "audited";
 pub const PARTITIONS: i32 = 2;
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+/// How long a final check waits for the replicas to agree, in simulated milliseconds.
+const AUDIT_TIMEOUT_MS: u64 = 15_000;
 
-/// The state shared by the clients of one cluster during a simulation run.
+/// The state shared by the clients of a simulation, and the parameters of one client.
 #[derive(Clone)]
 pub struct RunContext {
+    /// The host name and client ID of the client.
+    pub name: String,
+    pub plan: Arc<Plan>,
     /// The host name of the broker that the client sends requests to.
     pub broker: String,
     /// The host names of all brokers, used to find partition leaders and group coordinators. Empty if the client only
@@ -57,18 +63,45 @@ pub struct RunContext {
 }
 
 impl RunContext {
-    /// Creates the context for the clients of broker `node`.
-    pub fn new(cluster: &Cluster, node: usize, random: &Random) -> Self {
+    pub fn new(cluster: &Cluster, plan: &Plan, random: Random) -> Self {
         RunContext {
-            broker: cluster::name(node),
-            peers: Arc::default(),
+            name: String::new(),
+            plan: Arc::new(plan.clone()),
+            broker: cluster::name(0),
+            peers: (0..plan.nodes).map(cluster::name).collect(),
             topic: TOPIC,
             topic_id: None,
             trace: cluster.trace().clone(),
             history: Arc::default(),
             checker: cluster.checker().clone(),
-            random: random.clone(),
-            until_ms: FAULT_PHASE_MS,
+            random,
+            until_ms: plan.duration_ms,
+        }
+    }
+
+    /// Returns the context for the client called `name`.
+    pub fn named(&self, name: &str) -> Self {
+        RunContext { name: name.to_owned(), ..self.clone() }
+    }
+
+    /// Returns the context for a client that sends all requests to `broker`, even if it is a follower.
+    fn only(&self, broker: &str) -> Self {
+        RunContext { broker: broker.to_owned(), peers: Arc::default(), ..self.clone() }
+    }
+
+    /// Returns a random number in `0..bound`.
+    fn below(&self, bound: u64) -> u64 {
+        self.random.next_u64() % bound
+    }
+
+    /// Repeats `check` until it passes. Reports its last error if it does not pass in time.
+    async fn eventually(&self, mut check: impl AsyncFnMut() -> Result<(), String>) {
+        let deadline_ms = elapsed_ms() + AUDIT_TIMEOUT_MS;
+        while let Err(violation) = check().await {
+            if elapsed_ms() >= deadline_ms {
+                return self.report(Err(violation));
+            }
+            sleep(4 * RETRY_BACKOFF).await;
         }
     }
 
@@ -83,7 +116,7 @@ impl RunContext {
     /// Reports a violation if `result` is an error.
     fn report(&self, result: Result<(), String>) {
         if let Err(violation) = result {
-            self.trace.report_violation(format!("{violation} (seen by clients of {})", self.broker));
+            self.trace.report_violation(format!("{violation} (seen by {} at {})", self.name, self.broker));
         }
     }
 
@@ -100,15 +133,14 @@ impl RunContext {
     }
 }
 
-/// Returns a client's name, which serves as both its simulated host name and its client ID.
-pub fn client_name(role: &str, broker: &str) -> String {
-    format!("{role}.{broker}")
+/// Returns the host name of a broker.
+fn host_of(id: BrokerId) -> String {
+    cluster::name(id as usize - 1)
 }
 
 /// A Kafka client with a single connection, which is reopened after each failure.
 struct Client {
     run: RunContext,
-    name: String,
     connection: Option<Connection>,
     /// The partition of the test topic that this client believes its current broker to lead.
     led_partition: Option<i32>,
@@ -117,21 +149,19 @@ struct Client {
 }
 
 impl Client {
-    fn new(run: &RunContext, role: &str) -> Self {
-        Client {
-            run: run.clone(),
-            name: client_name(role, &run.broker),
-            connection: None,
-            led_partition: None,
-            coordinator: None,
-        }
+    /// Creates a client that starts with a random broker.
+    fn new(run: &RunContext) -> Self {
+        let mut client = Client { run: run.clone(), connection: None, led_partition: None, coordinator: None };
+        client.use_random_broker();
+        client
     }
 
-    /// Switches to a random broker.
+    /// Switches to a random broker, unless the client uses a fixed broker.
     fn use_random_broker(&mut self) {
-        let peers = self.run.peers.clone();
-        self.run.broker = peers[(self.run.random.next_u64() % peers.len() as u64) as usize].clone();
-        (self.connection, self.led_partition) = (None, None);
+        if !self.run.peers.is_empty() {
+            self.run.broker = self.run.peers[self.run.below(self.run.peers.len() as u64) as usize].clone();
+            (self.connection, self.led_partition) = (None, None);
+        }
     }
 
     /// Switches to the leader of `partition`, retrying until one is found. Does nothing if the client uses a fixed
@@ -169,7 +199,7 @@ impl Client {
         let Some(response) = self.call(&request, 3).await.filter(|response| response.error_code == 0) else {
             return false;
         };
-        (self.run.broker, self.connection) = (response.host.to_string(), None);
+        (self.run.broker, self.connection) = (host_of(response.node_id.0), None);
         self.coordinator = Some(response.node_id.0);
         true
     }
@@ -195,10 +225,7 @@ impl Client {
         request: &R,
         version: i16,
     ) -> Option<R::Response> {
-        let request_name = std::any::type_name::<R>().rsplit("::").next().unwrap_or_default();
-        self.run.history.lock().begin_request(&self.name, request_name);
         let result = timeout(request_timeout, self.try_call(request, version)).await;
-        self.run.history.lock().end_request(&self.name);
         let error = match result {
             Ok(Ok(response)) => return Some(response),
             Ok(Err(e)) => e.to_string(),
@@ -206,15 +233,15 @@ impl Client {
         };
         self.connection = None;
         self.run.history.lock().failed_calls += 1;
-        self.run.trace.note(format_args!("{} request failed: {error}", self.name));
+        self.run.trace.note(format_args!("{} request to {} failed: {error}", self.run.name, self.run.broker));
         sleep(RETRY_BACKOFF).await;
         None
     }
 
     async fn try_call<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response, CallError> {
         if self.connection.is_none() {
-            let address = SocketAddr::new(turmoil::lookup(self.run.broker.as_str()), PORT);
-            self.connection = Some(Connection::connect(&SimNet, address, &self.name).await?);
+            let address = address_of(&self.run.broker, PORT);
+            self.connection = Some(Connection::connect(&SimNet, address, &self.run.name).await?);
         }
         match &mut self.connection {
             Some(connection) => connection.call(request, version).await,

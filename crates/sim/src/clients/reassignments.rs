@@ -10,56 +10,53 @@ use chronik_protocol::messages::{
 };
 use tokio::time::sleep;
 
-use super::{Client, PARTITIONS, RETRY_BACKOFF, RunContext, topics};
-use crate::cluster;
-
-/// The delay between the end of fault injection and the workload's last partition reassignment. By then, every earlier
-/// request has either arrived or been lost.
-const FINAL_REASSIGNMENT_DELAY: Duration = Duration::from_secs(3);
+use super::{Client, PARTITIONS, RETRY_BACKOFF, RunContext, compaction, host_of, topics};
+use crate::plan::Workload;
 
 /// The target replica list of a partition, with the preferred leader first.
-pub type Target = Vec<BrokerId>;
+type Target = Vec<BrokerId>;
 
-/// Reassigns partitions, elects leaders and deletes records at random until the run ends. Then starts one final
-/// reassignment per partition and returns the targets.
-pub async fn run_admin(run: RunContext) -> Vec<Target> {
-    let mut client = Client::new(&run, "mover");
+/// Reassigns partitions, elects leaders and deletes records at random until the run ends.
+pub async fn run_admin(run: RunContext) {
+    let mut partitions = partitions(&run);
     while !run.is_over() {
-        sleep(Duration::from_millis(run.random.next_u64() % 1_000)).await;
-        let partition = (run.random.next_u64() % PARTITIONS as u64) as i32;
-        match run.random.next_u64() % 10 {
-            0..5 => _ = reassign(&mut client, partition, Some(random_target(&run))).await,
-            5 => _ = reassign(&mut client, partition, None).await,
+        let (client, partition) = &mut partitions[run.below(partition_count(&run)) as usize];
+        match run.below(10) {
+            0..5 => _ = reassign(client, *partition, Some(random_target(&run))).await,
+            5 => _ = reassign(client, *partition, None).await,
             6 => {
                 client.use_random_broker();
                 client.call(&ElectLeadersRequest::default().with_topic_partitions(None), 1).await;
             }
-            _ => delete_records(&mut client, partition).await,
+            _ if client.run.topic == run.topic => delete_records(client, *partition).await,
+            _ => {}
         }
+        sleep(Duration::from_millis(run.below(1_000))).await;
     }
-    sleep(FINAL_REASSIGNMENT_DELAY).await;
-    let mut targets = Vec::new();
-    for partition in 0..PARTITIONS {
-        let target = random_target(&run);
-        while reassign(&mut client, partition, Some(target.clone())).await != Some(0) {
-            sleep(RETRY_BACKOFF).await;
-        }
-        targets.push(target);
-    }
-    targets
 }
 
-/// Returns a random non-empty subset of the brokers, in random order.
+fn partition_count(run: &RunContext) -> u64 {
+    PARTITIONS as u64 + u64::from(run.plan.workloads.contains(&Workload::Compaction))
+}
+
+/// Returns the partitions to reassign, each with a client for its topic.
+fn partitions(run: &RunContext) -> Vec<(Client, i32)> {
+    let compacted = (Client::new(&RunContext { topic: compaction::TOPIC, ..run.clone() }), 0);
+    let all = (0..PARTITIONS).map(|partition| (Client::new(run), partition)).chain([compacted]);
+    all.take(partition_count(run) as usize).collect()
+}
+
+/// Returns a random subset of the brokers, in random order.
 fn random_target(run: &RunContext) -> Target {
-    let mut ids: Vec<_> = (1..=run.peers.len() as i32).map(BrokerId).collect();
-    let count = 1 + run.random.next_u64() as usize % ids.len();
-    (0..count).map(|_| ids.swap_remove(run.random.next_u64() as usize % ids.len())).collect()
+    let mut ids: Vec<_> = (1..=run.plan.nodes as i32).map(BrokerId).collect();
+    let count = run.plan.min_replicas + run.below((ids.len() + 1 - run.plan.min_replicas) as u64) as usize;
+    (0..count).map(|_| ids.swap_remove(run.below(ids.len() as u64) as usize)).collect()
 }
 
 /// Starts a reassignment, or cancels the current one if `target` is `None`. Returns the error code, or `None` if there
 /// was no response.
 async fn reassign(client: &mut Client, partition: i32, target: Option<Target>) -> Option<i16> {
-    client.run.trace.note(format_args!("{} requests reassignment of partition {partition} to {target:?}", client.name));
+    client.run.trace.note(format_args!("{} reassigns {}-{partition} to {target:?}", client.run.name, client.run.topic));
     let request_partition = ReassignablePartition::default().with_partition_index(partition).with_replicas(target);
     let topic =
         ReassignableTopic::default().with_name(client.run.topic_name()).with_partitions(vec![request_partition]);
@@ -67,7 +64,7 @@ async fn reassign(client: &mut Client, partition: i32, target: Option<Target>) -
     client.use_random_broker();
     let response = client.call(&request, 0).await?;
     let error = response.responses.first()?.partitions.first()?.error_code;
-    client.run.trace.note(format_args!("{} received reassignment error code {error}", client.name));
+    client.run.trace.note(format_args!("{} received reassignment error code {error}", client.run.name));
     Some(error)
 }
 
@@ -89,10 +86,10 @@ async fn delete_records(client: &mut Client, partition: i32) {
     let result = response.topics.first().and_then(|topic| topic.partitions.first());
     match result {
         Some(result) if result.error_code == 0 => {
-            client
-                .run
-                .trace
-                .note(format_args!("{} deleted records below offset {before} in partition {partition}", client.name));
+            client.run.trace.note(format_args!(
+                "{} deleted records below offset {before} in partition {partition}",
+                client.run.name
+            ));
             let start = result.low_watermark;
             let checked = client.run.history.lock().records.log_start(partition).check_read(before, start);
             client.run.report(checked);
@@ -101,22 +98,20 @@ async fn delete_records(client: &mut Client, partition: i32) {
     }
 }
 
-/// Checks, well after all faults have ended, that each partition has its target replicas, a full ISR and a leader.
-pub async fn audit(run: &RunContext, targets: &[Target]) {
-    let mut client = Client::new(run, "mover");
-    for (partition, target) in (0..).zip(targets) {
-        let info = loop {
-            if let Some(info) = topics::partition_info(&mut client, partition).await {
-                break info;
-            }
+/// Reassigns each partition once more after all faults have ended, and waits until it has its target replicas, a full
+/// ISR and a leader.
+pub async fn audit(run: RunContext) {
+    for (mut client, partition) in partitions(&run) {
+        let target = random_target(&run);
+        while reassign(&mut client, partition, Some(target.clone())).await != Some(0) {
+            sleep(RETRY_BACKOFF).await;
+        }
+        let target: Vec<_> = target.iter().map(|id| host_of(id.0)).collect();
+        let is_complete = |info: topics::PartitionInfo| {
+            info.replicas == target && target.iter().all(|name| info.in_sync.contains(name)) && info.leader.is_some()
         };
-        let target: Vec<_> = target.iter().map(|id| cluster::name(id.0 as usize - 1)).collect();
-        let is_in_sync = target.iter().all(|name| info.in_sync.contains(name));
-        if info.replicas != target || !is_in_sync || info.leader.is_none() {
-            run.report(Err(format!(
-                "L1: partition {partition} should have a leader and in-sync replicas {target:?} after reassignment, \
-                 but its state is {info:?}"
-            )));
+        while !topics::partition_info(&mut client, partition).await.is_some_and(is_complete) {
+            sleep(RETRY_BACKOFF).await;
         }
     }
 }

@@ -2,7 +2,6 @@
 //! back.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,44 +10,66 @@ use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::compression::Limits;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::fetch_response::PartitionData;
-use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use chronik_protocol::messages::{BrokerId, FetchRequest, InitProducerIdRequest, ListOffsetsRequest, ProduceRequest};
+use chronik_protocol::messages::{FetchRequest, InitProducerIdRequest, ProduceRequest};
 use chronik_protocol::{StrBytes, records};
 use tokio::time::sleep;
 
-use super::{Client, PARTITIONS, RETRY_BACKOFF, RunContext, client_name, topics};
+use super::offsets::{self, EARLIEST};
+use super::{Client, PARTITIONS, RETRY_BACKOFF, RunContext, topics};
 use crate::checks::records::{Position, RecordId};
-use crate::sim_env::wall_ms;
+use crate::sim_env::{elapsed_ms, wall_ms};
 
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 const REQUEST_TIMED_OUT: i16 = 7;
-/// The ListOffsets timestamp that requests the log start offset.
-const EARLIEST: i64 = -2;
+const MAX_BATCH_RECORDS: u64 = 5;
 
-/// Produces numbered records to one partition, one batch at a time, until the run ends. An idempotent producer retries
-/// each batch until it is acknowledged. A non-idempotent producer never retries.
-pub async fn produce(run: RunContext, producer: u32, partition: i32, idempotent: bool) {
-    run.history.lock().records.register_producer(producer, idempotent);
-    let mut client = Client::new(&run, &format!("producer-{producer}"));
-    let producer_id = if idempotent { Some(init_producer_id(&mut client).await) } else { None };
-    let (mut number, mut sequence) = (0u64, 0i32);
-    while !run.is_over() {
-        let count = 1 + run.random.next_u64() % 5;
+/// The parameters of a producer.
+#[derive(Clone, Copy)]
+pub struct Producer {
+    /// The number that identifies the producer's records.
+    pub number: u32,
+    pub partition: i32,
+    pub is_idempotent: bool,
+    /// The simulated time in milliseconds until which the records get a timestamp that retention has already expired.
+    /// If this is not 0, no other producer may write to the partition before the faults end.
+    pub expired_until_ms: u64,
+}
+
+impl Producer {
+    pub fn idempotent(number: u32, partition: i32) -> Self {
+        Producer { number, partition, is_idempotent: true, expired_until_ms: 0 }
+    }
+}
+
+/// Produces numbered records to one partition, one batch at a time, until the run ends and at least once. An idempotent
+/// producer retries each batch until it is acknowledged. A non-idempotent producer never retries.
+pub async fn produce(run: RunContext, parameters: Producer) {
+    let Producer { number: producer, partition, is_idempotent, expired_until_ms } = parameters;
+    run.history.lock().records.register_producer(producer, is_idempotent);
+    let mut client = Client::new(&run);
+    let producer_id = if is_idempotent { Some(init_producer_id(&mut client).await) } else { None };
+    let (mut number, max_pause_ms) = (0, 40 << run.below(4));
+    while number == 0 || !run.is_over() {
+        let count = 1 + run.below(MAX_BATCH_RECORDS);
         // With replication, a write acknowledged with `acks=1` can be lost with its leader, so only standalone runs use
         // it.
-        let is_standalone = run.peers.is_empty();
-        let acks = if is_standalone && run.random.next_u64().is_multiple_of(2) { 1 } else { -1 };
-        let batch = batch(producer, number, count, producer_id, sequence, run.random.next_u64() % 400);
+        let acks = if run.plan.nodes == 1 && run.below(2) == 0 { 1 } else { -1 };
+        let mut timestamp_ms = wall_ms();
+        if elapsed_ms() < expired_until_ms {
+            timestamp_ms -= 2 * topics::RETENTION_MS;
+            run.history.lock().records.log_start(partition).begin_write((number + count) as i64);
+        }
+        let batch = batch(producer, number, count, producer_id, timestamp_ms, run.below(400));
         loop {
             match send(&mut client, partition, acks, &batch).await {
                 ProduceResult::Acked(base) => {
                     let mut history = run.history.lock();
                     history.acked_batches += 1;
-                    let producer_name = client_name("producer", &run.broker);
+                    let (topic, broker) = (run.topic, &client.run.broker);
                     run.trace
-                        .note(format_args!("{producer_name} acked {producer}:{number}+{count} at {partition}@{base}"));
+                        .note(format_args!("{broker} acked {producer}:{number}+{count} at {topic}-{partition}@{base}"));
                     for i in 0..count {
                         let record_id = RecordId { producer, number: number + i };
                         run.report(history.records.record_ack(record_id, (partition, base + i as i64)));
@@ -63,22 +84,21 @@ pub async fn produce(run: RunContext, producer: u32, partition: i32, idempotent:
                 }
                 ProduceResult::Rejected(error) => {
                     run.trace
-                        .note(format_args!("{} produce request was rejected with error code {error}", client.name));
+                        .note(format_args!("{} produce request was rejected with error code {error}", client.run.name));
                     sleep(RETRY_BACKOFF).await;
                 }
                 ProduceResult::Unknown => {}
             }
-            if !idempotent {
+            if !is_idempotent {
                 break;
             }
         }
         number += count;
-        sequence += count as i32;
-        sleep(Duration::from_millis(run.random.next_u64() % 40)).await;
+        sleep(Duration::from_millis(run.below(max_pause_ms))).await;
     }
 }
 
-async fn init_producer_id(client: &mut Client) -> i64 {
+pub(super) async fn init_producer_id(client: &mut Client) -> i64 {
     loop {
         if let Some(response) = client.call(&InitProducerIdRequest::default().with_transactional_id(None), 4).await
             && response.error_code == 0
@@ -86,29 +106,30 @@ async fn init_producer_id(client: &mut Client) -> i64 {
             return response.producer_id.0;
         }
         sleep(RETRY_BACKOFF).await;
+        client.use_random_broker();
     }
 }
 
-fn batch(producer: u32, number: u64, count: u64, producer_id: Option<i64>, sequence: i32, padding: u64) -> Bytes {
+fn batch(producer: u32, number: u64, count: u64, producer_id: Option<i64>, timestamp_ms: i64, padding: u64) -> Bytes {
     let mut builder = BatchBuilder::new();
     if let Some(id) = producer_id {
-        builder = builder.producer(id, 0, sequence);
+        builder = builder.producer(id, 0, number as i32);
     }
     let padding = vec![b'.'; padding as usize];
     for i in 0..count {
         let key = format!("{producer}:{}", number + i);
-        builder.push(wall_ms(), Some(key.as_bytes()), Some(&padding), &[]);
+        builder.push(timestamp_ms, Some(key.as_bytes()), Some(&padding), &[]);
     }
     builder.build().expect("a batch of a few records should fit")
 }
 
-enum ProduceResult {
+pub(super) enum ProduceResult {
     Acked(i64),
     Rejected(i16),
     Unknown,
 }
 
-async fn send(client: &mut Client, partition: i32, acks: i16, batch: &Bytes) -> ProduceResult {
+pub(super) async fn send(client: &mut Client, partition: i32, acks: i16, batch: &Bytes) -> ProduceResult {
     let data = PartitionProduceData::default().with_index(partition).with_records(Some(batch.clone()));
     let topic = TopicProduceData::default().with_partition_data(vec![data]);
     let (topic, version) = match client.run.topic_id {
@@ -132,7 +153,7 @@ async fn send(client: &mut Client, partition: i32, acks: i16, batch: &Bytes) -> 
 
 /// Consumes one partition until the run ends, passing every record to the checker.
 pub async fn consume(run: RunContext, partition: i32) {
-    let mut client = Client::new(&run, &format!("reader-{partition}"));
+    let mut client = Client::new(&run);
     let mut offset = 0;
     while !run.is_over() {
         if let Some(records) = fetch(&mut client, partition, &mut offset, 500).await {
@@ -147,8 +168,7 @@ pub async fn consume(run: RunContext, partition: i32) {
 /// Repeatedly reads the first records of a partition from a random broker, which may be a follower, until the run ends.
 pub async fn sample_replicas(run: RunContext, partition: i32) {
     while !run.is_over() {
-        let broker = run.peers[(run.random.next_u64() % run.peers.len() as u64) as usize].clone();
-        let mut client = Client::new(&RunContext { broker, peers: Arc::default(), ..run.clone() }, "glancer");
+        let mut client = Client::new(&run.only(&run.peers[run.below(run.peers.len() as u64) as usize]));
         let start = run.history.lock().records.log_start(partition).lower_bound();
         if let Some(data) = send_fetch(&mut client, partition, start, 0).await.filter(|data| data.error_code == 0) {
             let decoded = decode(partition, &data.records.unwrap_or_default());
@@ -156,7 +176,7 @@ pub async fn sample_replicas(run: RunContext, partition: i32) {
                 client.run.report(run.history.lock().records.record_read(position, record_id));
             }
         }
-        sleep(Duration::from_millis(run.random.next_u64() % 200)).await;
+        sleep(Duration::from_millis(run.below(200))).await;
     }
 }
 
@@ -172,7 +192,7 @@ async fn fetch(
     let data = send_fetch(client, partition, *offset, max_wait_ms).await?;
     if data.error_code == OFFSET_OUT_OF_RANGE {
         if client.run.history.lock().records.may_be_deleted((partition, *offset)) {
-            *offset = log_start(client, partition).await?.max(*offset);
+            *offset = offsets::list(client, partition, EARLIEST).await?.max(*offset);
             return None;
         }
         client.run.report(Err(format!(
@@ -186,7 +206,7 @@ async fn fetch(
         client
             .run
             .trace
-            .note(format_args!("{} fetch request was rejected with error code {}", client.name, data.error_code));
+            .note(format_args!("{} fetch request was rejected with error code {}", client.run.name, data.error_code));
         sleep(RETRY_BACKOFF).await;
         return None;
     }
@@ -195,6 +215,11 @@ async fn fetch(
         Ok(fetched) => {
             let fetched: Vec<_> =
                 fetched.into_iter().filter(|((_, record_offset), _)| record_offset >= offset).collect();
+            if let Some(((_, first), _)) = fetched.first().filter(|((_, first), _)| first > offset) {
+                client
+                    .run
+                    .report(Err(format!("D3: a consumer of partition {partition} skipped from {offset} to {first}")));
+            }
             *offset = fetched.last().map_or(*offset, |((_, last), _)| last + 1);
             Some(fetched)
         }
@@ -207,7 +232,12 @@ async fn fetch(
     }
 }
 
-async fn send_fetch(client: &mut Client, partition: i32, offset: i64, max_wait_ms: i32) -> Option<PartitionData> {
+pub(super) async fn send_fetch(
+    client: &mut Client,
+    partition: i32,
+    offset: i64,
+    max_wait_ms: i32,
+) -> Option<PartitionData> {
     let request_partition =
         FetchPartition::default().with_partition(partition).with_fetch_offset(offset).with_partition_max_bytes(4_096);
     let topic = FetchTopic::default().with_partitions(vec![request_partition]);
@@ -228,24 +258,9 @@ async fn send_fetch(client: &mut Client, partition: i32, offset: i64, max_wait_m
     client.call(&request, version).await?.responses.into_iter().next()?.partitions.into_iter().next()
 }
 
-/// Returns the leader's log start offset, or `None` if the request fails.
-async fn log_start(client: &mut Client, partition: i32) -> Option<i64> {
-    let request_partition = ListOffsetsPartition::default().with_partition_index(partition).with_timestamp(EARLIEST);
-    let topic = ListOffsetsTopic::default().with_name(client.run.topic_name()).with_partitions(vec![request_partition]);
-    let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
-    client.use_leader(partition).await;
-    let response = client.call(&request, 7).await?;
-    let result = response.topics.into_iter().next()?.partitions.into_iter().next()?;
-    if result.error_code != 0 {
-        client.led_partition = None;
-        sleep(RETRY_BACKOFF).await;
-        return None;
-    }
-    Some(result.offset)
-}
-
-pub fn decode(partition: i32, mut batches: &[u8]) -> Result<Vec<(Position, RecordId)>, String> {
-    let mut decoded = Vec::new();
+/// Verifies and decodes record batches. Returns their records and the offset after the last batch, if there is one.
+pub(super) fn decode_batches(mut batches: &[u8]) -> Result<(Vec<records::Record>, Option<i64>), String> {
+    let (mut decoded, mut next_offset) = (Vec::new(), None);
     while !batches.is_empty() {
         let header = BatchHeader::parse(batches).ok_or("truncated batch header")?;
         let size = header.size().filter(|size| *size <= batches.len()).ok_or("truncated batch")?;
@@ -254,80 +269,80 @@ pub fn decode(partition: i32, mut batches: &[u8]) -> Result<Vec<(Position, Recor
             return Err(format!("CRC mismatch in the batch at offset {}", header.base_offset));
         }
         let body = Bytes::copy_from_slice(&batch[HEADER_LEN..]);
-        let limits = Limits { max_output_bytes: 1 << 20 };
-        for record in records::iterate(&header, &body, limits).map_err(|e| e.to_string())? {
-            let record = record.map_err(|e| e.to_string())?;
-            let key = record.key.as_deref().and_then(|k| std::str::from_utf8(k).ok()).unwrap_or_default();
-            let (producer, number) = key.split_once(':').ok_or("unexpected record key format")?;
-            let record_id = RecordId {
-                producer: producer.parse().map_err(|_| "invalid producer number in record key")?,
-                number: number.parse().map_err(|_| "invalid record number in record key")?,
-            };
-            decoded.push(((partition, record.offset), record_id));
+        for record in
+            records::iterate(&header, &body, Limits { max_output_bytes: 1 << 20 }).map_err(|e| e.to_string())?
+        {
+            decoded.push(record.map_err(|e| e.to_string())?);
         }
-        batches = rest;
+        (batches, next_offset) = (rest, Some(header.next_offset()));
     }
-    Ok(decoded)
+    Ok((decoded, next_offset))
 }
 
-/// Reads the whole topic after all faults have ended. Compares it with the acknowledged writes and earlier reads, and
-/// compares each replica with the leader.
+fn decode(partition: i32, batches: &[u8]) -> Result<Vec<(Position, RecordId)>, String> {
+    let identify = |record: records::Record| {
+        let (producer, number) = std::str::from_utf8(record.key.as_deref()?).ok()?.split_once(':')?;
+        Some(((partition, record.offset), RecordId { producer: producer.parse().ok()?, number: number.parse().ok()? }))
+    };
+    let identified: Option<_> = decode_batches(batches)?.0.into_iter().map(identify).collect();
+    identified.ok_or_else(|| "a record has an unexpected key".to_owned())
+}
+
+/// Reads the whole topic after all faults have ended. Compares each replica with the leader, and the leader with the
+/// acknowledged writes and earlier reads.
 pub async fn audit(run: &RunContext) {
-    let mut client = Client::new(run, "auditor");
     let mut final_read = BTreeMap::new();
     for partition in 0..PARTITIONS {
-        let start = loop {
-            if let Some(start) = log_start(&mut client, partition).await {
-                break start;
+        // The check is repeated because followers lag, and because retention can delete records between two reads.
+        run.eventually(async || {
+            let mut client = Client::new(run);
+            let start = offsets::list(&mut client, partition, EARLIEST).await.ok_or("L1: ListOffsets fails")?;
+            let on_leader = read_all(&mut client, partition, start).await?;
+            for replica in topics::replicas(run, partition).await {
+                let on_replica = read_all(&mut Client::new(&run.only(&replica)), partition, start).await?;
+                if on_replica != on_leader {
+                    let (replica_last, leader_last) = (on_replica.last_key_value(), on_leader.last_key_value());
+                    return Err(format!(
+                        "D6: partition {partition} differs on {replica}: its last record is {replica_last:?}, and \
+                         the leader's is {leader_last:?}"
+                    ));
+                }
             }
-        };
-        run.report(run.history.lock().records.check_log_start((partition, start)));
-        let on_leader = read_all(&mut client, partition, start).await;
-        if !run.peers.is_empty() {
-            compare_replicas(run, partition, start, &on_leader).await;
-        }
-        final_read.extend(on_leader);
+            run.report(run.history.lock().records.check_log_start((partition, start)));
+            final_read.extend(on_leader);
+            Ok(())
+        })
+        .await;
     }
     let violations = run.history.lock().records.check(&final_read);
     violations.into_iter().for_each(|violation| run.report(Err(violation)));
-    run.trace.note(format_args!("{} audited {} records", client.name, final_read.len()));
+    run.trace.note(format_args!("{} audited {} records", run.name, final_read.len()));
 }
 
-async fn read_all(client: &mut Client, partition: i32, mut offset: i64) -> BTreeMap<Position, RecordId> {
-    let mut all = BTreeMap::new();
+/// Reads a partition up to its high watermark. Fails unless its log start offset is `start`.
+async fn read_all(client: &mut Client, partition: i32, start: i64) -> Result<BTreeMap<Position, RecordId>, String> {
+    let (mut all, mut offset, broker) = (BTreeMap::new(), start, client.run.broker.clone());
     loop {
-        match fetch(client, partition, &mut offset, 0).await {
-            Some(records) if records.is_empty() => return all,
-            Some(records) => all.extend(records),
-            None => {}
+        let data =
+            send_fetch(client, partition, offset, 0).await.ok_or_else(|| format!("L1: {broker} does not respond"))?;
+        let PartitionData { error_code, log_start_offset, high_watermark, .. } = data;
+        if error_code != 0 {
+            return Err(format!(
+                "D1: {broker} returns error {error_code} for offset {offset} of partition {partition}"
+            ));
         }
-    }
-}
-
-/// Checks that every replica has the same records and log start offset as the leader.
-async fn compare_replicas(run: &RunContext, partition: i32, start: i64, on_leader: &BTreeMap<Position, RecordId>) {
-    let info = loop {
-        if let Some(info) = topics::partition_info(&mut Client::new(run, "auditor"), partition).await {
-            break info;
+        if log_start_offset != start {
+            return Err(format!(
+                "D8: partition {partition} starts at {log_start_offset} on {broker} instead of {start}"
+            ));
         }
-    };
-    for replica in info.replicas {
-        let mut client = Client::new(&RunContext { broker: replica, peers: Arc::default(), ..run.clone() }, "auditor");
-        let on_replica = read_all(&mut client, partition, start).await;
-        if on_replica != *on_leader {
-            let (replica_last, leader_last) = (on_replica.last_key_value(), on_leader.last_key_value());
-            client.run.report(Err(format!(
-                "D6: a replica of partition {partition} differs from the leader: its last record is \
-                     {replica_last:?}, and the leader's is {leader_last:?}"
-            )));
+        if offset >= high_watermark {
+            return Ok(all);
         }
-        let response = send_fetch(&mut client, partition, start, 0).await;
-        if let Some(data) = response.filter(|data| data.log_start_offset != start) {
-            let replica_start = data.log_start_offset;
-            client.run.report(Err(format!(
-                "D8: a replica of partition {partition} has log start offset {replica_start}, but the leader has \
-                 {start}"
-            )));
-        }
+        let records = decode(partition, &data.records.unwrap_or_default()).map_err(|e| format!("D11: {e}"))?;
+        all.extend(records.into_iter().filter(|((_, at), _)| *at >= offset));
+        let next = all.last_key_value().map(|((_, last), _)| last + 1).filter(|next| *next > offset);
+        offset =
+            next.ok_or_else(|| format!("D1: {broker} has no record at offset {offset} of partition {partition}"))?;
     }
 }

@@ -26,7 +26,7 @@ type Incarnation = (Broker, Offset);
 pub async fn send_after_restarts(run: RunContext, controllers: impl Fn() -> Vec<ControllerHandle>) {
     let mut incarnations = BTreeMap::<BrokerId, Incarnation>::new();
     while !run.is_over() {
-        sleep(Duration::from_millis(10 + run.random.next_u64() % 100)).await;
+        sleep(Duration::from_millis(10 + run.below(100))).await;
         let Some(controller) = controllers().into_iter().find(|controller| controller.log().leader().is_active_leader)
         else {
             continue;

@@ -3,38 +3,46 @@
 use std::time::Duration;
 
 use chronik_protocol::StrBytes;
-use chronik_protocol::messages::create_topics_request::CreatableTopic;
+use chronik_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
 use chronik_protocol::messages::{BrokerId, CreateTopicsRequest, MetadataRequest, MetadataResponse, TopicName};
 use tokio::time::sleep;
 
-use super::{Client, PARTITIONS, RETRY_BACKOFF, RunContext};
+use super::{Client, PARTITIONS, RETRY_BACKOFF, RunContext, host_of, recreated_topics};
 use crate::checks::metadata::AckedWrite;
 
+const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const TOPIC_ALREADY_EXISTS: i16 = 36;
+/// The `retention.ms` of the test topic. It is longer than the clocks of healthy nodes differ.
+pub(super) const RETENTION_MS: i64 = 3 * 3_600_000;
 
-/// Creates the test topic, whose records the simulation verifies, then creates more topics at random intervals until
-/// the run ends.
-pub async fn run_admin(run: RunContext) {
-    let mut client = Client::new(&run, "admin");
-    create(&mut client, run.topic, PARTITIONS).await;
-    let mut count = 0;
-    while !run.is_over() {
-        sleep(Duration::from_millis(500 + run.random.next_u64() % 3_000)).await;
-        let name = format!("other-{count}");
-        if run.is_over() {
-            return;
+/// Creates the test topic, whose records the simulation verifies.
+pub async fn create_test_topic(run: RunContext) {
+    let configs = [("retention.ms", &*RETENTION_MS.to_string())];
+    create(&mut Client::new(&run), run.topic, PARTITIONS, run.plan.replication_factor, &configs).await;
+}
+
+/// Creates topics until the run ends, and checks that the same broker immediately returns each one in a Metadata
+/// response.
+pub async fn create_in_loop(run: RunContext) {
+    let mut client = Client::new(&run);
+    for name in (0..).map(|number| format!("other-{number}")).take_while(|_| !run.is_over()) {
+        create(&mut client, &name, 1, 1 + run.below(run.plan.replication_factor as u64) as usize, &[]).await;
+        if let Some(response) = describe(&mut client, std::slice::from_ref(&name)).await
+            && response.topics.iter().any(|topic| topic.error_code == UNKNOWN_TOPIC_OR_PARTITION)
+        {
+            client.run.report(Err(format!("M7: topic {name} is unknown to the broker through which it was created")));
         }
-        create(&mut client, &name, 1).await;
-        run.trace.note(format_args!("{} created {name}", client.name));
         run.history.lock().topics_created.push(name);
-        count += 1;
+        sleep(Duration::from_millis(run.below(1_500))).await;
+        client.use_random_broker();
     }
 }
 
-/// Creates the test topic, whose records the simulation verifies, with replication factor `replicas`.
-pub async fn create_replicated(run: RunContext, replicas: i16) {
-    create_with(&mut Client::new(&run, "creator-of-replicas"), run.topic, PARTITIONS, replicas).await;
+/// Deletes the test topic, retrying until it succeeds.
+pub async fn delete(run: RunContext) {
+    let topic_id = run.checker.lock().expect_deletion(run.topic);
+    recreated_topics::delete(&mut Client::new(&run), topic_id).await;
 }
 
 /// The leader, replicas and ISR of a partition as reported by one broker. Brokers are identified by host name.
@@ -48,34 +56,51 @@ pub(super) struct PartitionInfo {
 pub(super) async fn partition_info(client: &mut Client, partition: i32) -> Option<PartitionInfo> {
     let response = describe(client, &[client.run.topic.to_owned()]).await?;
     let metadata = response.topics.first()?.partitions.iter().find(|metadata| metadata.partition_index == partition)?;
-    let name = |id: &BrokerId| Some(response.brokers.iter().find(|broker| broker.node_id == *id)?.host.to_string());
-    let names = |ids: &[BrokerId]| ids.iter().filter_map(name).collect();
+    let names = |ids: &[BrokerId]| ids.iter().map(|id| host_of(id.0)).collect();
     Some(PartitionInfo {
-        leader: name(&metadata.leader_id),
+        leader: (metadata.leader_id.0 >= 0).then(|| host_of(metadata.leader_id.0)),
         replicas: names(&metadata.replica_nodes),
         in_sync: names(&metadata.isr_nodes),
     })
 }
 
-/// Creates a topic with one replica, retrying until it succeeds.
-pub(super) async fn create(client: &mut Client, name: &str, partitions: i32) {
-    create_with(client, name, partitions, 1).await;
+/// Returns the host names of a partition's replicas.
+pub(super) async fn replicas(run: &RunContext, partition: i32) -> Vec<String> {
+    loop {
+        if let Some(info) = partition_info(&mut Client::new(run), partition).await {
+            return info.replicas;
+        }
+    }
 }
 
-async fn create_with(client: &mut Client, name: &str, partitions: i32, replicas: i16) {
-    while !try_create(client, name, partitions, replicas).await {
+type Configs<'a> = &'a [(&'static str, &'a str)];
+
+/// Creates a topic, retrying on random brokers until it succeeds.
+pub(super) async fn create(client: &mut Client, name: &str, partitions: i32, replicas: usize, configs: Configs<'_>) {
+    while !try_create(client, name, partitions, replicas, configs).await {
         sleep(RETRY_BACKOFF).await;
+        client.use_random_broker();
     }
     client.run.record_ack(AckedWrite::Topic(name.to_owned()), partitions.into());
 }
 
 /// Sends one CreateTopics request. Returns whether the topic was created or already exists.
-pub(super) async fn try_create(client: &mut Client, name: &str, partitions: i32, replicas: i16) -> bool {
+pub(super) async fn try_create(
+    client: &mut Client,
+    name: &str,
+    partitions: i32,
+    replicas: usize,
+    configs: Configs<'_>,
+) -> bool {
     client.run.checker.lock().expect_topic(name, partitions as usize);
+    let config = |(key, value): &(&'static str, &str)| {
+        CreatableTopicConfig::default().with_name((*key).into()).with_value(Some((*value).to_owned().into()))
+    };
     let topic = CreatableTopic::default()
         .with_name(TopicName(StrBytes::from_string(name.to_owned())))
         .with_num_partitions(partitions)
-        .with_replication_factor(replicas);
+        .with_replication_factor(replicas as i16)
+        .with_configs(configs.iter().map(config).collect());
     let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(2_000);
     let response = client.call(&request, 5).await;
     let result = response.and_then(|response| response.topics.into_iter().next());
@@ -84,7 +109,7 @@ pub(super) async fn try_create(client: &mut Client, name: &str, partitions: i32,
 
 /// Waits until the simulation's test topic exists.
 pub async fn wait_for_topic(run: &RunContext) {
-    let mut client = Client::new(run, "waiter");
+    let mut client = Client::new(run);
     loop {
         if let Some(response) = describe(&mut client, &[run.topic.to_owned()]).await
             && response.topics.first().is_some_and(|t| t.error_code == 0)
@@ -92,32 +117,22 @@ pub async fn wait_for_topic(run: &RunContext) {
             return;
         }
         sleep(RETRY_BACKOFF).await;
+        client.use_random_broker();
     }
 }
 
-/// Checks that every topic whose creation was acknowledged still exists. Call this after all injected faults have
-/// ended.
+/// Checks, after all faults have ended, that every broker knows every topic whose creation was acknowledged.
 pub async fn audit(run: &RunContext) {
-    let mut client = Client::new(run, "auditor");
     let created = run.history.lock().topics_created.clone();
-    let response = loop {
-        if let Some(response) = describe(&mut client, &created).await {
-            break response;
-        }
-    };
-    for topic in response.topics.iter().filter(|t| t.error_code != 0) {
-        run.report(Err(format!(
-            "M4: topic {:?} was created but is missing: error code {}",
-            topic.name, topic.error_code
-        )));
+    for broker in run.peers.iter().filter(|_| !created.is_empty()) {
+        run.eventually(async || {
+            let response = describe(&mut Client::new(&run.only(broker)), &created).await;
+            let topics = response.ok_or_else(|| format!("L1: {broker} does not respond"))?.topics;
+            let missing = topics.iter().find(|topic| topic.error_code != 0);
+            missing.map_or(Ok(()), |topic| Err(format!("M4: a created topic is missing on {broker}: {topic:?}")))
+        })
+        .await;
     }
-}
-
-/// Checks that a new client can create a topic. This is the only final check for a broker whose disk was replaced,
-/// because its earlier data is lost.
-pub async fn audit_availability(run: &RunContext) {
-    let mut client = Client::new(run, "newcomer");
-    create(&mut client, "new", 1).await;
 }
 
 pub(super) async fn describe(client: &mut Client, topics: &[String]) -> Option<MetadataResponse> {

@@ -1,7 +1,5 @@
 //! Tests of whole brokers in the simulator.
 
-mod histories;
-mod quorums;
-mod replay;
+mod random;
 mod scenarios;
 mod seeds;

@@ -228,7 +228,7 @@ fn delete_records_works_with_empty_cleanup_policy() {
 fn metadata_advertises_the_address_the_client_connected_to() {
     simulate(&disk(), &[], async |broker| {
         let response = Client::connect(&broker).await.call(&MetadataRequest::default(), 7).await;
-        let reached = turmoil::lookup("broker-1").to_string();
+        let reached = chronik_sim::script::address_of("broker-1", 0).ip().to_string();
         assert_eq!((&*response.brokers[0].host, response.brokers[0].port), (&*reached, 9092));
     });
 }

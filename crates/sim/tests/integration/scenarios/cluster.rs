@@ -60,6 +60,24 @@ fn produce_takes_effect_although_its_response_is_dropped() {
 }
 
 #[test]
+fn request_is_retransmitted_after_a_partition_heals() {
+    let script = async |brokers: Brokers| {
+        let mut client = client(&brokers, 0).await;
+        client.create("t", &[]).await;
+        brokers.with_cluster(|cluster| cluster.partition(SCRIPT, &name(0))).await;
+        let started = tokio::time::Instant::now();
+        let heal = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            brokers.with_cluster(|cluster| cluster.heal_link(SCRIPT, &name(0))).await;
+        };
+        assert_eq!(tokio::join!(client.produce("t", -1, "value"), heal).0, (0, 0));
+        // The retransmissions follow after 200, 600 and 1,400 ms.
+        assert!((1_400..1_800).contains(&started.elapsed().as_millis()), "{:?}", started.elapsed());
+    };
+    simulate(1, Options::new("retransmission"), script).unwrap();
+}
+
+#[test]
 fn acked_records_survive_power_loss_but_not_disk_replacement() {
     let script = async |brokers: Brokers| {
         let values = numbered("value", 0..5);

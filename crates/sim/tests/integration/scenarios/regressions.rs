@@ -246,14 +246,29 @@ fn older_data_format_is_upgraded_and_newer_format_is_refused() {
     assert!(error.contains("newer version of Chronik: it has chronik.format=3"), "{error}");
 }
 
+/// After a failed fsync, the page cache holds data that may never reach the disk. The seed determines how much does.
 #[test]
-fn recovery_distrusts_page_cache_after_failed_fsync_seed_18() {
-    assert_eq!(chronik_sim::run(18, 1).violations, [""; 0]);
-}
-
-#[test]
-fn recovery_distrusts_page_cache_after_failed_fsync_seed_33() {
-    assert_eq!(chronik_sim::run(33, 1).violations, [""; 0]);
+fn recovery_distrusts_page_cache_after_failed_fsync() {
+    for seed in 0..8 {
+        let disk = SimDisk::new(seed);
+        let failing = disk.clone();
+        simulate(&disk, &[], async move |broker| {
+            let mut client = Client::connect(&broker).await;
+            client.create("t", &[]).await;
+            assert_eq!(client.produce("t", -1, "first").await, (0, 0));
+            let (call, path_contains) = (DiskCall::SyncData, "/data/t-0/".to_owned());
+            failing.inject_fault(FaultRule { call, path_contains, after: 0, times: 1, failure: Failure::Eio });
+            assert!(client.try_produce("t", -1, "unflushed").await.is_none_or(|(error, _)| error != 0));
+        });
+        disk.crash(CrashMode::Process);
+        let served = simulate(&disk, &[], async |broker| {
+            let mut client = Client::connect(&broker).await;
+            assert_eq!(client.produce("t", -1, "last").await.0, 0);
+            client.read_all("t").await
+        });
+        disk.crash(CrashMode::KeepNone);
+        assert_eq!(simulate(&disk, &[], async |broker| Client::connect(&broker).await.read_all("t").await), served);
+    }
 }
 
 #[test]

@@ -3,19 +3,18 @@
 
 use std::process::Command;
 
-use chronik_sim::SimulationResult;
+use chronik_sim::plan::Plan;
 
 /// The environment variable that names the file to which the child process writes its traces.
 const TRACE_FILE_VAR: &str = "CHRONIK_SIM_TRACES_TO";
+const SEEDS: u64 = 25;
 
-/// Returns the concatenated traces of the given (seed, broker count) runs.
-pub fn traces(seeds: impl Iterator<Item = (u64, usize)>, run: impl Fn(u64, usize) -> SimulationResult) -> String {
-    let trace = |(seed, brokers)| {
-        let trace = run(seed, brokers).trace;
-        assert!(trace.len() > 100 * brokers, "the trace is too short to be a meaningful determinism check");
-        format!("seed {seed} with {brokers} brokers\n{}\n", trace.join("\n"))
-    };
-    seeds.map(trace).collect()
+/// Returns the concatenated traces of the first seeds.
+fn traces() -> String {
+    let trace = |seed| format!("seed {seed}\n{}\n", chronik_sim::run(&Plan::new(seed)).trace.join("\n"));
+    let traces: String = (0..SEEDS).map(trace).collect();
+    assert!(traces.lines().count() as u64 > 100 * SEEDS, "the traces are too short for a meaningful check");
+    traces
 }
 
 /// Asserts that two traces are equal. Reports only the first differing line, because later differences usually follow
@@ -29,12 +28,12 @@ fn assert_same(one: &str, other: &str) {
     assert_eq!(one.len(), other.len(), "the traces have different lengths");
 }
 
-/// Asserts that `traces` returns the same text twice in this process and once in a child process, which has different
-/// memory addresses, hash map seeds and task IDs. The child runs `write_traces_in_child_process` in `module`.
-pub fn assert_replays(module: &str, traces: impl Fn() -> String) {
-    let file = std::env::temp_dir().join(format!("chronik-{module}-traces-{}", std::process::id()));
+/// The child process has different memory addresses and hash map seeds.
+#[test]
+fn seeds_replay_identically_across_processes() {
+    let file = std::env::temp_dir().join(format!("chronik-traces-{}", std::process::id()));
     let child = Command::new(std::env::current_exe().expect("the test binary should have a path"))
-        .args(["--exact", &format!("{module}::write_traces_in_child_process"), "--ignored"])
+        .args(["--exact", "random::replay::write_traces_in_child_process", "--ignored"])
         .env(TRACE_FILE_VAR, &file)
         .output()
         .expect("failed to rerun the test binary");
@@ -47,8 +46,9 @@ pub fn assert_replays(module: &str, traces: impl Fn() -> String) {
     assert_same(&own_traces, &traces());
 }
 
-/// Writes the child process's traces to the file named by `CHRONIK_SIM_TRACES_TO`.
-pub fn write(traces: &str) {
+#[test]
+#[ignore = "run by seeds_replay_identically_across_processes"]
+fn write_traces_in_child_process() {
     let file = std::env::var_os(TRACE_FILE_VAR).expect("CHRONIK_SIM_TRACES_TO should be set by the parent test");
-    std::fs::write(file, traces).expect("failed to write the traces");
+    std::fs::write(file, traces()).expect("failed to write the traces");
 }

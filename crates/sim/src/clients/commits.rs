@@ -1,0 +1,47 @@
+//! A workload that commits offsets without joining a group.
+
+use std::time::Duration;
+
+use chronik_protocol::StrBytes;
+use chronik_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use chronik_protocol::messages::{GroupId, OffsetCommitRequest};
+use tokio::time::sleep;
+
+use super::{Client, RunContext};
+use crate::checks::metadata::AckedWrite;
+
+/// Commits increasing offsets until the run ends, and at least once. After a failure the client moves on to a new
+/// group, because the failed request could still arrive and overwrite a later offset.
+pub async fn commit(run: RunContext) {
+    let mut client = Client::new(&run);
+    for number in 0.. {
+        let (group_id, mut offset) = (format!("{}-{number}", run.name), 0);
+        client.use_coordinator(&group_id).await;
+        while commit_one(&mut client, &group_id, offset).await {
+            if run.is_over() {
+                return;
+            }
+            offset += 1;
+            sleep(Duration::from_millis(run.below(200))).await;
+        }
+    }
+}
+
+/// Commits one offset and returns whether the coordinator accepted it.
+async fn commit_one(client: &mut Client, group_id: &str, offset: i64) -> bool {
+    let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset).with_committed_metadata(None);
+    let request_topic =
+        OffsetCommitRequestTopic::default().with_name(client.run.topic_name()).with_partitions(vec![partition]);
+    let request = OffsetCommitRequest::default()
+        .with_group_id(GroupId(StrBytes::from_string(group_id.to_owned())))
+        .with_topics(vec![request_topic]);
+    let request_offset = client.run.newest_offset();
+    let response = client.call(&request, 7).await;
+    let error = response.and_then(|response| Some(response.topics.first()?.partitions.first()?.error_code));
+    if error == Some(0) {
+        client.run.report(client.check_coordinator(group_id, request_offset));
+        let (group_id, topic) = (group_id.to_owned(), client.run.topic.to_owned());
+        client.run.record_ack(AckedWrite::Committed { group_id, topic, partition: 0 }, offset);
+    }
+    error == Some(0)
+}

@@ -1,0 +1,179 @@
+//! Damages the disk of a broker that is down: corrupts its files, rolls it back or replaces it.
+
+use std::path::{Path, PathBuf};
+
+use chronik_env::fs::Disk;
+use chronik_env::sim_disk::{CrashMode, SimDisk};
+use chronik_metadata::record::QuorumMember;
+use chronik_protocol::batch::BatchHeader;
+use chronik_protocol::rng::Rng;
+
+use crate::clients::TOPIC;
+use crate::cluster::{self, Cluster};
+use crate::files::{Files, read_files, write_files};
+use crate::plan::{FaultKind, Plan};
+
+pub const DATA_DIR: &str = "/data";
+const METADATA_DIR: &str = "/data/__meta-0";
+/// How long a standalone broker runs with a replaced metadata log, in simulated milliseconds.
+const REPLACED_METADATA_MS: u64 = 600;
+/// The maximum interval between two snapshots of a bad node's disk, in simulated milliseconds.
+const MAX_SNAPSHOT_INTERVAL_MS: u64 = 4_000;
+
+/// A way in which a node loses durable data. [`FaultKind`] describes the variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Damage {
+    CorruptFiles,
+    Rollback,
+    EmptyDisk,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Corruption {
+    FlipBit,
+    FlipBitNearEnd,
+    Truncate,
+    TruncateAtBatch,
+    Empty,
+    Delete,
+    DeleteDirectory,
+}
+
+pub struct Saboteur {
+    bad_nodes: Vec<usize>,
+    /// Earlier copies of the bad nodes' disks, or `None` if the plan has no rollbacks.
+    snapshots: Option<Vec<(usize, SimDisk)>>,
+    next_snapshot_ms: u64,
+    /// The metadata log of a standalone broker at the previous [`Saboteur::run_with_replaced_metadata`].
+    earlier_metadata: Files,
+    rng: Rng,
+}
+
+impl Saboteur {
+    pub fn new(plan: &Plan, rng: Rng) -> Self {
+        let snapshots = plan.kinds.contains(&FaultKind::Rollback).then(Vec::new);
+        Saboteur {
+            bad_nodes: plan.bad_nodes.clone(),
+            snapshots,
+            next_snapshot_ms: 0,
+            earlier_metadata: Files::new(),
+            rng,
+        }
+    }
+
+    /// Copies the disk of a bad node from time to time, whether or not its broker is running.
+    pub fn maybe_take_snapshot(&mut self, cluster: &Cluster) {
+        if let Some(snapshots) = self.snapshots.as_mut().filter(|_| self.next_snapshot_ms <= cluster.now_ms()) {
+            let node = *self.rng.pick(&self.bad_nodes);
+            snapshots.push((node, cluster.disk(node).image(CrashMode::KeepAll, 0)));
+            self.next_snapshot_ms = cluster.now_ms() + self.rng.below(MAX_SNAPSHOT_INTERVAL_MS);
+        }
+    }
+
+    /// Damages the disk of a bad node, unless the bad nodes could be a majority of the voters.
+    pub fn damage(&mut self, cluster: &mut Cluster, node: usize, damage: Damage) {
+        let Some(image) = cluster.checker().lock().newest_image() else { return };
+        if image.quorum().filter(|member| member.role == QuorumMember::VOTER).count() <= 2 * self.bad_nodes.len() {
+            return;
+        }
+        cluster.trace().note(format_args!("DAMAGE {} {damage:?}", cluster::name(node)));
+        match damage {
+            Damage::EmptyDisk => cluster.replace_disk_of_member(node, SimDisk::new(self.rng.next_u64())),
+            Damage::Rollback => {
+                let own: Vec<_> = self.snapshots.iter().flatten().filter(|(owner, _)| *owner == node).collect();
+                if !own.is_empty() {
+                    let disk = self.rng.pick(&own).1.image(CrashMode::KeepAll, self.rng.next_u64());
+                    cluster.replace_disk_of_member(node, disk);
+                }
+            }
+            Damage::CorruptFiles => {
+                for _ in 0..*self.rng.pick(&[1, 1, 1, 3]) {
+                    self.corrupt_file(cluster, node);
+                }
+            }
+        }
+    }
+
+    fn corrupt_file(&mut self, cluster: &Cluster, node: usize) {
+        use Corruption::*;
+        let (disk, rng) = (cluster.disk(node), &mut self.rng);
+        // Most files are indexes and checkpoints, so the files that hold data are chosen more often than their share.
+        let (directory, suffix) =
+            *rng.pick(&[("", ""), ("", ""), (TOPIC, ""), (TOPIC, ".log"), (TOPIC, ".log"), ("__meta", ".log")]);
+        let mut files = files_below(&disk, Path::new(DATA_DIR));
+        files.retain(|path| path.to_str().is_some_and(|path| path.contains(directory) && path.ends_with(suffix)));
+        if files.is_empty() {
+            return;
+        }
+        let path = rng.pick(&files).clone();
+        let parent = path.parent().unwrap_or(&path);
+        let corruption =
+            *rng.pick(&[FlipBit, FlipBit, FlipBitNearEnd, Truncate, TruncateAtBatch, Empty, Delete, DeleteDirectory]);
+        let mut position = 0;
+        let result = match corruption {
+            DeleteDirectory if parent != Path::new(DATA_DIR) => {
+                disk.remove_dir_all(parent).and_then(|()| disk.sync_dir(parent.parent().unwrap_or(parent)))
+            }
+            Delete | DeleteDirectory => disk.remove_file(&path).and_then(|()| disk.sync_dir(parent)),
+            _ => disk.corrupt(&path, |contents| {
+                let length = contents.len() as u64;
+                position = match corruption {
+                    _ if length == 0 => return,
+                    Empty => 0,
+                    FlipBitNearEnd => (length - 1 - rng.below(length.min(100))) as usize,
+                    TruncateAtBatch => *rng.pick(&batch_positions(contents)),
+                    _ => rng.below(length) as usize,
+                };
+                match corruption {
+                    FlipBit | FlipBitNearEnd => contents[position] ^= 1 << rng.below(8),
+                    _ => contents.truncate(position),
+                }
+            }),
+        };
+        result.expect("the disk should have no faults while it is damaged");
+        cluster.trace().note(format_args!(
+            "DAMAGE {} {corruption:?} {} at {position}",
+            cluster::name(node),
+            path.display()
+        ));
+    }
+
+    /// Runs a standalone broker that is down for a moment without clients and with an outdated, truncated or missing
+    /// metadata log, and then restores the log. The broker must not delete any data meanwhile.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a task is in a busy loop.
+    pub fn run_with_replaced_metadata(&mut self, cluster: &mut Cluster) -> Result<(), String> {
+        let disk = cluster.disk(0);
+        disk.set_capacity(u64::MAX / 2);
+        let newest = read_files(&disk, METADATA_DIR);
+        let earlier = std::mem::replace(&mut self.earlier_metadata, newest.clone());
+        let replacement = match self.rng.below(3) {
+            0 => earlier,
+            1 => newest.iter().map(|(name, bytes)| (name.clone(), bytes[..bytes.len() / 2].to_vec())).collect(),
+            _ => Files::new(),
+        };
+        write_files(&disk, METADATA_DIR, &replacement);
+        cluster.set_checked(0, false);
+        cluster.isolate(0);
+        cluster.boot(0);
+        cluster.run(cluster.now_ms() + REPLACED_METADATA_MS, &mut || false)?;
+        cluster.kill(0, CrashMode::Process);
+        write_files(&disk, METADATA_DIR, &newest);
+        cluster.set_checked(0, true);
+        Ok(())
+    }
+}
+
+fn files_below(disk: &SimDisk, directory: &Path) -> Vec<PathBuf> {
+    let entries = disk.list(directory).unwrap_or_default().into_iter();
+    let paths = entries.map(|entry| (directory.join(entry.name), entry.is_dir));
+    paths.flat_map(|(path, is_dir)| if is_dir { files_below(disk, &path) } else { vec![path] }).collect()
+}
+
+/// Returns the position of each record batch in a segment, and at least position 0.
+fn batch_positions(segment: &[u8]) -> Vec<usize> {
+    let next = |position: &usize| Some(position + BatchHeader::parse(&segment[*position..])?.size()?);
+    std::iter::successors(Some(0), |position| next(position).filter(|next| *next < segment.len())).collect()
+}

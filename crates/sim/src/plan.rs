@@ -1,0 +1,368 @@
+//! Derives a simulation's cluster size, settings, workloads and fault schedule from its seed.
+//!
+//! Each seed enables only a random subset of the fault kinds and workloads, because that reaches more rare states than
+//! enabling everything in every run (Groce et al., "Swarm Testing", ISSTA 2012).
+//!
+//! Faults that destroy durable data or set a clock far off hit only the plan's *bad nodes*. They are a minority of the
+//! voters and fewer than `min.insync.replicas`. All other faults hit any number of nodes at the same time.
+
+use std::collections::BTreeSet;
+
+use chronik_env::sim_disk::{CrashMode, DiskCall, Failure};
+use chronik_protocol::rng::Rng;
+
+use crate::cluster::{self, PORT};
+use crate::damage::Damage;
+use crate::faults::{Fault, Outage, ScheduledFault};
+use crate::network::Link;
+
+const HOUR_MS: u64 = 3_600_000;
+
+/// A kind of fault that a seed can enable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FaultKind {
+    /// Any subset of the nodes is killed.
+    Crash,
+    /// Any subset of the nodes loses power.
+    PowerLoss,
+    /// A node crashes between two disk operations of one blocking job.
+    InterruptedJob,
+    /// Any subset of the nodes is shut down cleanly.
+    Shutdown,
+    /// A node's process is suspended.
+    Pause,
+    /// A node is isolated from all nodes and clients.
+    Isolation,
+    /// The nodes are split into two groups, both of which clients can reach.
+    Partition,
+    /// Some links between nodes fail in one or both directions.
+    BrokenLinks,
+    /// The links of a node go down and up repeatedly.
+    FlappingLinks,
+    /// The requests or the responses between a node and the clients are delayed until the fault ends.
+    ClientLinks,
+    /// The links of a node have a high latency.
+    SlowLinks,
+    /// DNS lookups on any subset of the nodes are slow or fail.
+    Dns,
+    /// The disks of any subset of the nodes are slow or stall.
+    SlowDisk,
+    /// The disks of any subset of the nodes are full or nearly full.
+    FullDisk,
+    /// Writes, fsyncs or reads on a node fail.
+    FailingDisk,
+    /// A wall clock jumps or drifts: by up to a month on a bad node, and by minutes on another node.
+    WrongClock,
+    /// Files of a bad node get a flipped bit, or are truncated or deleted, while it is down.
+    CorruptFiles,
+    /// The disk of a bad node is rolled back to an earlier snapshot.
+    Rollback,
+    /// The disk of a bad node is replaced with an empty one.
+    EmptyDisk,
+    /// The disk of a bad node ignores fsyncs of partition logs, and then loses power.
+    IgnoredFsync,
+    /// A standalone node starts once with an outdated, truncated or missing metadata log, which is then restored.
+    ReplacedMetadata,
+}
+
+use FaultKind::*;
+
+/// The fault kinds that need neither other nodes nor other replicas.
+const LOCAL_FAULTS: [FaultKind; 11] = [
+    Crash,
+    PowerLoss,
+    InterruptedJob,
+    Shutdown,
+    Pause,
+    Isolation,
+    ClientLinks,
+    SlowLinks,
+    SlowDisk,
+    FullDisk,
+    FailingDisk,
+];
+const CLUSTER_FAULTS: [FaultKind; 4] = [Partition, BrokenLinks, FlappingLinks, Dns];
+const DATA_LOSS_FAULTS: [FaultKind; 4] = [CorruptFiles, Rollback, EmptyDisk, IgnoredFsync];
+
+/// A workload that a seed can enable in addition to the producers and consumers of the test topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Workload {
+    /// Clients create topics.
+    Topics,
+    /// A client changes a topic config while another reads it.
+    Configs,
+    /// Clients commit offsets without joining a group.
+    Commits,
+    /// Members of a classic group commit offsets while another client reads them.
+    Group,
+    /// Clients check that the earliest and latest offsets never decrease.
+    ListOffsets,
+    /// A client reassigns partitions, elects preferred leaders and deletes records.
+    Reassignments,
+    /// A client deletes and recreates a topic.
+    RecreatedTopic,
+    /// A client writes and deletes keys in a compacted topic.
+    Compaction,
+    /// The first records of one partition are older than the topic's retention.
+    Retention,
+    /// The controller receives delayed requests from brokers that have restarted.
+    StaleRequests,
+}
+
+const WORKLOADS: [Workload; 10] = {
+    use Workload::*;
+    [Topics, Configs, Commits, Group, ListOffsets, Reassignments, RecreatedTopic, Compaction, Retention, StaleRequests]
+};
+
+/// A liveness check that follows the faults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Finale {
+    /// This node stays down after the faults end, and the other nodes must serve without it.
+    NodeStaysDown(usize),
+    /// All disks fill up, and a topic must still be deletable.
+    AllDisksFull,
+}
+
+/// Everything that a seed determines before its simulation starts. Times are in simulated milliseconds.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// The seed from which the plan was derived.
+    pub seed: u64,
+    /// The number of nodes, from 1 to 7.
+    pub nodes: usize,
+    /// The number of nodes that form the cluster. The other nodes join during the faults.
+    pub founders: usize,
+    /// The replication factor of the topics whose records are checked.
+    pub replication_factor: usize,
+    /// The smallest replication factor to which a partition is reassigned.
+    pub min_replicas: usize,
+    /// The nodes that may lose data or have a clock that is far off.
+    pub bad_nodes: Vec<usize>,
+    /// Whether records are acknowledged before they are flushed (`flush.mode=async`).
+    pub is_async: bool,
+    /// The enabled fault kinds.
+    pub kinds: BTreeSet<FaultKind>,
+    /// The enabled workloads.
+    pub workloads: BTreeSet<Workload>,
+    /// The time at which the faults and the workloads end.
+    pub duration_ms: u64,
+    /// The maximum one-way network latency.
+    pub max_latency_ms: u64,
+    /// The liveness check that follows the faults, if any.
+    pub finale: Option<Finale>,
+    /// The settings of all brokers.
+    pub settings: Vec<(&'static str, String)>,
+}
+
+impl Plan {
+    /// Derives the plan of a seed.
+    pub fn new(seed: u64) -> Self {
+        let rng = &mut Rng(seed);
+        let nodes: usize = *rng.pick(&[1, 1, 2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5, 5, 5, 6, 7]);
+        let founders = if nodes > 3 && rng.one_in(2) { 3 } else { nodes };
+        let replication_factor = if founders >= 5 && rng.one_in(3) { 5 } else { nodes.min(3) };
+        let min_isr = replication_factor.div_ceil(2);
+        let bad_nodes = subset(rng, nodes, min_isr - 1);
+        let mut kinds = choose(rng, &LOCAL_FAULTS, 3);
+        kinds.insert(*rng.pick(&LOCAL_FAULTS[..4]));
+        kinds.extend(choose(rng, &[WrongClock], 3));
+        kinds.extend(if nodes == 1 { choose(rng, &[ReplacedMetadata], 4) } else { choose(rng, &CLUSTER_FAULTS, 3) });
+        let loses_data = nodes >= 3 && rng.one_in(2);
+        if loses_data {
+            kinds.extend(choose(rng, &DATA_LOSS_FAULTS, 4));
+            kinds.insert(*rng.pick(&[CorruptFiles, CorruptFiles, CorruptFiles, Rollback, EmptyDisk]));
+        }
+        // A cluster may wait for a node that is down if another node has lost data.
+        let finale = match rng.below(8) {
+            0..3 if founders >= 3 && !loses_data => Some(Finale::NodeStaysDown(rng.below(nodes as u64) as usize)),
+            3 => Some(Finale::AllDisksFull),
+            _ => None,
+        };
+        let needs_replicas = loses_data || matches!(finale, Some(Finale::NodeStaysDown(_)));
+        let is_async = (loses_data || nodes == 1) && rng.one_in(6);
+        let servers: Vec<_> = (0..founders).map(|node| format!("{}:{PORT}", cluster::name(node))).collect();
+        let mut number = |values: &[u64]| rng.pick(values).to_string();
+        let mut settings = vec![
+            ("min.insync.replicas", min_isr.to_string()),
+            ("flush.mode", if is_async { "async" } else { "sync" }.to_owned()),
+            ("broker.session.timeout.ms", number(&[2_000, 2_000, 4_000, 9_000])),
+            ("broker.heartbeat.interval.ms", number(&[300, 600])),
+            ("broker.replacement.timeout.ms", number(&[3_000, 900_000, 900_000, 900_000])),
+            ("replica.lag.time.max.ms", number(&[1_500, 30_000])),
+            ("leader.imbalance.check.interval.seconds", number(&[1, 3, 300])),
+            ("group.min.session.timeout.ms", "1000".to_owned()),
+            ("group.initial.rebalance.delay.ms", "100".to_owned()),
+            ("log.flush.offset.checkpoint.interval.ms", number(&[700, 3_000, 60_000])),
+            ("log.check.interval.ms", number(&[2_000, 600_000])),
+            ("log.retention.check.interval.ms", number(&[500, 2_000])),
+            ("log.roll.ms", number(&[1_000, 3_000, 600_000])),
+            ("log.index.interval.bytes", number(&[500, 4_096])),
+            ("log.cleaner.backoff.ms", "1000".to_owned()),
+            ("log.cleaner.dedupe.buffer.size", "1048576".to_owned()),
+            ("offsets.retention.check.interval.ms", number(&[1_000, 600_000])),
+        ];
+        let workloads = choose(rng, &WORKLOADS, 3);
+        settings.extend(workloads.contains(&Workload::Configs).then(|| ("metadata.read.quorum", "true".to_owned())));
+        settings.extend((nodes > 1).then(|| ("controller.quorum.bootstrap.servers", servers.join(","))));
+        Plan {
+            seed,
+            nodes,
+            founders,
+            replication_factor,
+            min_replicas: if needs_replicas { replication_factor } else { 1 },
+            bad_nodes,
+            is_async,
+            kinds,
+            workloads,
+            duration_ms: 5_000 + rng.below(10_000),
+            max_latency_ms: 1 + rng.below(20),
+            finale,
+            settings,
+        }
+    }
+
+    /// Returns the value of a broker setting, if the plan sets it.
+    pub fn setting(&self, name: &str) -> Option<&str> {
+        self.settings.iter().find(|(key, _)| *key == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Returns the fault schedule in time order.
+    pub(crate) fn schedule(&self, rng: &mut Rng) -> Vec<ScheduledFault> {
+        let mut faults = Vec::new();
+        for node in self.founders..self.nodes {
+            let fault = Fault::Down { node, outage: Outage::Crash(CrashMode::Process), damage: None };
+            faults.push(ScheduledFault { at_ms: 0, until_ms: rng.below(self.duration_ms), fault });
+        }
+        // Corruption has the most variants, so it is chosen more often.
+        let weight = |kind: &FaultKind| if *kind == CorruptFiles { 3 } else { 1 };
+        let kinds: Vec<_> = self.kinds.iter().flat_map(|kind| vec![*kind; weight(kind)]).collect();
+        // Some runs make long progress between faults, and in others many faults overlap.
+        let max_interval_ms = 500 + rng.below(4_000);
+        let mut at_ms = if rng.one_in(8) { 0 } else { 1_500 };
+        loop {
+            at_ms += rng.below(max_interval_ms);
+            if at_ms >= self.duration_ms {
+                faults.sort_by_key(|scheduled| scheduled.at_ms);
+                return faults;
+            }
+            let kind = *rng.pick(&kinds);
+            // The nodes that one fault hits fail at the same time or in quick succession, and recover independently.
+            let (spread_ms, max_ms) = (*rng.pick(&[1, 1, 20, 1_000]), *rng.pick(&[300, 3_000, 3_000, 10_000]));
+            for fault in self.faults(kind, rng) {
+                let at_ms = at_ms + rng.below(spread_ms);
+                let until_ms = at_ms + 1 + rng.below(max_ms);
+                if kind == FlappingLinks {
+                    let period_ms = 100 + rng.below(1_500);
+                    let flap = |at_ms| ScheduledFault { at_ms, until_ms: at_ms + period_ms / 2, fault: fault.clone() };
+                    faults.extend((at_ms..until_ms + 2_000).step_by(period_ms as usize).map(flap));
+                } else {
+                    faults.push(ScheduledFault { at_ms, until_ms, fault });
+                }
+            }
+        }
+    }
+
+    /// Returns the faults of one occurrence of `kind`.
+    fn faults(&self, kind: FaultKind, rng: &mut Rng) -> Vec<Fault> {
+        let node = rng.below(self.nodes as u64) as usize;
+        let count = *rng.pick(&[1, 1, 2, self.nodes.div_ceil(2), self.nodes]);
+        let (some, others) = (subset(rng, self.nodes, count), (0..self.nodes).filter(move |other| *other != node));
+        let both_ways = |other| [(node, other), (other, node)];
+        let each = |fault: &mut dyn FnMut(usize) -> Fault| some.iter().copied().map(fault).collect();
+        let down = |node, outage| Fault::Down { node, outage, damage: None };
+        let cut = |pairs: Vec<_>| vec![Fault::Links { pairs, link: Link::Down }];
+        // In a list of links, this index stands for all clients.
+        let clients = self.nodes;
+        match kind {
+            Crash => each(&mut |node| down(node, Outage::Crash(CrashMode::Process))),
+            PowerLoss => each(&mut |node| down(node, Outage::Crash(self.power_loss(node, rng)))),
+            Shutdown => each(&mut |node| down(node, Outage::Shutdown)),
+            InterruptedJob => {
+                let mode = if rng.one_in(3) { CrashMode::Process } else { self.power_loss(node, rng) };
+                vec![Fault::InterruptJob { node, operations: 2 + rng.below(10) as usize, mode }]
+            }
+            Pause => vec![Fault::Pause { node }],
+            Isolation => cut(others.chain([clients]).flat_map(both_ways).collect()),
+            Partition | BrokenLinks => {
+                let all = (0..self.nodes).flat_map(|from| (0..self.nodes).map(move |to| (from, to)));
+                let side = subset(rng, self.nodes, count.min(self.nodes / 2));
+                let is_cut = |(from, to): &(usize, usize)| match kind {
+                    Partition => side.contains(from) != side.contains(to),
+                    _ => from != to && rng.one_in(3),
+                };
+                cut(all.filter(is_cut).collect())
+            }
+            FlappingLinks => cut(others.take(count).flat_map(both_ways).collect()),
+            ClientLinks => cut(vec![*rng.pick(&both_ways(clients))]),
+            SlowLinks => {
+                let pairs = others.chain([clients]).flat_map(both_ways).collect();
+                vec![Fault::Links { pairs, link: Link::Slow { latency_ms: 20 + rng.below(500) } }]
+            }
+            Dns => each(&mut |node| Fault::Dns { node, delay_ms: rng.below(3) * 1_200, fails: rng.one_in(2) }),
+            SlowDisk => {
+                each(&mut |node| Fault::SlowDisk { node, delay_ms: (!rng.one_in(3)).then(|| 10 << rng.below(8)) })
+            }
+            FullDisk => each(&mut |node| Fault::FullDisk { node, free_bytes: *rng.pick(&[0, 0, 3_000, 50 << 20]) }),
+            FailingDisk => {
+                let call = *rng.pick(&[DiskCall::SyncData, DiskCall::SyncDir, DiskCall::Write, DiskCall::Read]);
+                // A failed fsync can lose records that were acknowledged before they were flushed.
+                let call = if self.is_async && !self.bad_nodes.contains(&node) { DiskCall::Read } else { call };
+                let failure = if call == DiskCall::Write && rng.one_in(2) { Failure::NoSpace } else { Failure::Eio };
+                vec![Fault::FailingDisk { node, call, failure, after: rng.below(20), times: *rng.pick(&[1, u64::MAX]) }]
+            }
+            WrongClock => {
+                let node = self.bad_nodes.first().copied().filter(|_| !rng.one_in(4)).unwrap_or(node);
+                let is_far_off = self.bad_nodes.contains(&node);
+                let sign = *rng.pick(&[-1, 1]);
+                let (jump_ms, drift) = match (is_far_off, rng.one_in(3)) {
+                    (true, true) => (0, 1 << rng.below(18)),
+                    (true, false) => (rng.below(30 * 24 * HOUR_MS), 0),
+                    (false, true) => (0, 1),
+                    (false, false) => (rng.below(HOUR_MS / 6), 0),
+                };
+                vec![Fault::WrongClock { node, jump_ms: sign * jump_ms as i64, drift: sign * drift }]
+            }
+            IgnoredFsync => vec![Fault::IgnoredFsync { node: *rng.pick(&self.bad_nodes) }],
+            ReplacedMetadata => vec![Fault::ReplacedMetadata],
+            CorruptFiles | Rollback | EmptyDisk => {
+                let damage = match kind {
+                    CorruptFiles => Damage::CorruptFiles,
+                    Rollback => Damage::Rollback,
+                    _ => Damage::EmptyDisk,
+                };
+                // Other nodes go down at the same time, so that the damaged node can be the first to return.
+                let (bad, cause) = (*rng.pick(&self.bad_nodes), rng.below(3));
+                let outage = |node| {
+                    let outages = [
+                        Outage::Shutdown,
+                        Outage::Crash(CrashMode::Process),
+                        Outage::Crash(self.power_loss(node, rng)),
+                    ];
+                    Fault::Down { node, outage: outages[cause as usize], damage: (node == bad).then_some(damage) }
+                };
+                (0..self.nodes).filter(|node| *node == bad || count > 1 && some.contains(node)).map(outage).collect()
+            }
+        }
+    }
+
+    /// Returns a random kind of power loss, or a process crash if a power loss would lose acknowledged records on a
+    /// node that is not a bad node.
+    fn power_loss(&self, node: usize, rng: &mut Rng) -> CrashMode {
+        match self.is_async && !self.bad_nodes.contains(&node) {
+            true => CrashMode::Process,
+            false if rng.one_in(4) => CrashMode::Mixed,
+            false => *rng.pick(&CrashMode::POWER_LOSS),
+        }
+    }
+}
+
+/// Returns each item with a probability of one in `one_in`.
+fn choose<T: Copy + Ord>(rng: &mut Rng, items: &[T], one_in: u64) -> BTreeSet<T> {
+    items.iter().copied().filter(|_| rng.one_in(one_in)).collect()
+}
+
+/// Returns `count` different node indexes, or all `nodes` of them if there are fewer.
+fn subset(rng: &mut Rng, nodes: usize, count: usize) -> Vec<usize> {
+    let mut all: Vec<_> = (0..nodes).collect();
+    (0..count.min(nodes)).map(|_| all.swap_remove(rng.below(all.len() as u64) as usize)).collect()
+}

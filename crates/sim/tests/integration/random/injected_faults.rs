@@ -1,0 +1,46 @@
+//! Checks that the random simulation finds each deliberately injected bug.
+
+use chronik_protocol::fault_injection::{Fault, inject};
+use chronik_sim::plan::{Plan, Workload};
+
+use crate::seeds::env_number;
+
+/// The number of suitable seeds within which each injected fault must be detected.
+const MAX_SEEDS: u64 = 1_000;
+
+/// Returns whether a plan has the faults and workloads without which it cannot reveal `fault`, and the start of the
+/// violations that count as revealing it. Other plans are skipped to save time.
+fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
+    match fault {
+        Fault::ProducersUnknownToNewLeader => (plan.nodes > 1, &["D5"]),
+        Fault::DeletedTopicLogReused => (plan.workloads.contains(&Workload::RecreatedTopic), &["D"]),
+    }
+}
+
+/// Stops at the first seed that detects a bug. If `CHRONIK_INJECTED_FAULT_SEEDS` is set to N, it instead tries N / 10
+/// suitable seeds per bug and prints how many detect it.
+#[test]
+#[ignore = "slow; run by `cargo xtask test --full`"]
+fn each_injected_fault_is_detected() {
+    let requested = env_number("CHRONIK_INJECTED_FAULT_SEEDS").map(|runs| (runs / 10).max(1));
+    let search = move |fault| {
+        inject(Some(fault));
+        let plans = (0..).map(Plan::new).filter(|plan| requirements(fault, plan).0);
+        let (mut tried, mut detections) = (0, Vec::new());
+        for plan in plans.take(requested.unwrap_or(MAX_SEEDS) as usize) {
+            tried += 1;
+            let is_expected =
+                |violation: &String| requirements(fault, &plan).1.iter().any(|id| violation.starts_with(id));
+            detections
+                .extend(chronik_sim::run(&plan).violations.into_iter().find(is_expected).map(|text| (plan.seed, text)));
+            if requested.is_none() && !detections.is_empty() {
+                break;
+            }
+        }
+        println!("{fault:?}: detected in {} of {tried} seeds, first in {:?}", detections.len(), detections.first());
+        detections.is_empty().then_some(fault)
+    };
+    let searches = Fault::ALL.map(|fault| std::thread::spawn(move || search(fault)));
+    let missed: Vec<_> = searches.into_iter().filter_map(|search| search.join().expect("a search panicked")).collect();
+    assert_eq!(missed, []);
+}
