@@ -25,7 +25,7 @@ use crate::executor::elapsed_ms;
 /// The first and the longest interval between retransmissions in milliseconds, as on Linux.
 const RETRANSMIT_MS: [u64; 2] = [200, 120_000];
 /// The number of bytes that can be in flight or unread in one direction of a connection before a write waits.
-const WINDOW_BYTES: usize = 4 << 20;
+const WINDOW_BYTES: usize = 1 << 20;
 /// The address of the first host. The other hosts follow it.
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 168, 0, 1);
 

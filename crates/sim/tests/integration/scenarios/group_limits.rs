@@ -62,6 +62,8 @@ fn stored_members_are_charged_again_after_restart() {
     disk.crash(CrashMode::Process);
     simulate(&disk, &settings, async |broker| {
         let mut joiner = Member::connect(&broker, "").await;
+        // The coordinator loads its groups in the background, and no request can wait for that without loading them.
+        tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(fill_with_pending_members(&mut joiner).await, 0);
     });
 }

@@ -73,6 +73,8 @@ fn assert_stalled_clients_are_closed(clients: usize, payload: impl Fn() -> Vec<u
             stalled.push(stream);
         }
         let start = Instant::now();
+        // The network latency is shorter than this, so the stalled clients' bytes arrive first.
+        sleep(Duration::from_millis(5)).await;
         assert_eq!(other.produce("t", -1, "value").await, (0, 0));
         let waited = start.elapsed();
         assert!((seconds(5)..seconds(12)).contains(&waited), "{waited:?}");
