@@ -21,6 +21,24 @@ def assert_isrs_are_full(cluster, topic: str) -> None:
     assert {len(partition.isrs) for partition in partitions} == {len(cluster.nodes)}
 
 
+def test_cut_link_blocks_every_listener_between_two_nodes_but_no_client(start_cluster):
+    cluster = start_cluster(nodes=3, namespaces=True)
+    addresses = [cluster[2].bootstrap, cluster[2].peer_address]
+
+    def reachable_from_node_1(timeout_s: float) -> list[str]:
+        reachable = []
+        for address in addresses:
+            with cluster[1].in_namespace(), contextlib.suppress(wire.NoResponse), wire.Connection(address, timeout_s):
+                reachable.append(address)
+        return reachable
+
+    cluster.bridge.cut(1, 2)
+    assert not reachable_from_node_1(0.3)
+    assert all(node.request(wire.metadata_request([])).brokers for node in cluster)
+    cluster.bridge.heal()
+    assert reachable_from_node_1(TIMEOUT_S) == addresses
+
+
 @pytest.mark.parametrize("heals_late", [False, True], ids=["after fencing", "after isolation"])
 def test_clients_leave_a_node_whose_partition_heals_in_one_direction(start_cluster, heals_late):
     cluster, read = start_cluster(nodes=3, namespaces=True), set[bytes | None]()

@@ -79,7 +79,7 @@ def ip(*lines: str) -> None:
 
 
 class Bridge:
-    """A bridge between the nodes and the test. Clients use 10.0.0.0/24, and traffic between nodes uses 10.0.1.0/24.
+    """A bridge between the nodes and the test. Client listeners are in 10.0.0.0/24, peer listeners in 10.0.1.0/24.
 
     A node's last octet is its node ID. Inside the `with` block, the calling thread cannot reach the host's network.
     """
@@ -118,11 +118,10 @@ class Bridge:
             ip("link set lo up", *(f"address add 10.0.{net}.{node}/24 dev eth0" for net in (0, 1)), "link set eth0 up")
 
     def cut(self, sender: int, receiver: int) -> None:
-        """Drops all traffic from node `sender` to the peer listener of node `receiver`.
-
-        Without TLS, replica fetchers use the client listener, so they are not affected.
-        """
-        self.blackhole(self.namespaces[sender], f"10.0.1.{receiver} dev eth0")
+        """Drops all traffic from node `sender` to node `receiver`. Clients are not affected."""
+        # Without TLS, replica fetchers connect to the client listener.
+        for net in (0, 1):
+            self.blackhole(self.namespaces[sender], f"10.0.{net}.{receiver} dev eth0")
 
     def cut_clients(self, node: int) -> None:
         """Drops all traffic between a node and the clients. Traffic between nodes is not affected."""
