@@ -14,6 +14,7 @@ from pathlib import Path
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from system.chaos.consistency import META_TOPIC, ensure, eventually, healthy_metadata
+from system.chaos.files import batch_ranges
 from system.chaos.scenario import Scenario, is_committed, list_brokers, list_topics
 from system.harness import wire
 from system.harness.cluster import Cluster, Node
@@ -31,8 +32,8 @@ ABANDONED_AFTER_S = 7.0
 """Longer than the timeout of requests between nodes."""
 RETRANSMITTED_AFTER_S = 17.0
 """The time by which TCP has retransmitted any data that was still queued."""
-CRC_OFFSET, HEADER_BYTES = 17, 61
-"""The offset of the CRC in a record batch, and the size of the batch header, in bytes."""
+CRC_OFFSET = 17
+"""The position of the CRC in a record batch."""
 REMAINING_BYTES = 8 << 20
 """Half of the nodes' `log.dirs.min.free.bytes`."""
 DISK_FAILOVER_TIMEOUT_S = 25.0
@@ -262,12 +263,7 @@ def flip_bit(scenario: Scenario) -> None:
 
 def old_batches(segment: bytes) -> list[tuple[int, int]]:
     """Returns the byte range from CRC to batch end for each batch that starts in the first half of a segment."""
-    position, ranges = 0, list[tuple[int, int]]()
-    while position + HEADER_BYTES <= len(segment) and (not ranges or position < len(segment) // 2):
-        size = 12 + int.from_bytes(segment[position + 8 : position + 12])
-        ranges.append((position + CRC_OFFSET, position + size))
-        position += size
-    return ranges
+    return [(each.start + CRC_OFFSET, each.stop) for each in batch_ranges(segment) if each.start < len(segment) // 2]
 
 
 def cut_power(scenario: Scenario) -> None:
