@@ -10,6 +10,8 @@ use crate::{fuzz, python, system};
 pub const FLOODS: &str = "system/floods/test_floods.py";
 /// The pytest file of `cargo xtask gray-failures`.
 pub const GRAY_FAILURES: &str = "system/measurements/test_gray_failures.py";
+/// The pytest file of `cargo xtask corruption`.
+pub const CORRUPTION: &str = "system/measurements/test_corruption.py";
 /// The pytest file of `cargo xtask tls-cost`.
 pub const TLS_COST: &str = "system/measurements/test_tls_cost.py";
 /// The pytest file of `cargo xtask auth-timing`.

@@ -57,6 +57,8 @@ enum Task {
     WorstCaseRequests,
     /// Measure how stalled disks, slow disks and mass topic deletions affect the clients of a three-node cluster
     GrayFailures(Arguments),
+    /// Corrupt every file of one node in turn, and check that a three-node cluster loses nothing and repairs itself
+    Corruption(Arguments),
     /// Compare the CPU time and throughput of large produce and fetch requests with and without TLS
     TlsCost(Arguments),
     /// Compare how long authentication takes to fail for an unknown user and for a wrong password
@@ -93,6 +95,7 @@ fn main() -> ExitCode {
         Task::Floods(Arguments { args }) => long_runs::measure(long_runs::FLOODS, &args),
         Task::WorstCaseRequests => long_runs::worst_case_requests(),
         Task::GrayFailures(Arguments { args }) => long_runs::measure(long_runs::GRAY_FAILURES, &args),
+        Task::Corruption(Arguments { args }) => long_runs::measure(long_runs::CORRUPTION, &args),
         Task::TlsCost(Arguments { args }) => long_runs::measure(long_runs::TLS_COST, &args),
         Task::AuthTiming(Arguments { args }) => long_runs::measure(long_runs::AUTH_TIMING, &args),
         Task::Compat(options) => compat::measure(&options),
