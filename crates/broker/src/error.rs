@@ -137,11 +137,11 @@ pub enum StartError {
     /// Registration with the controller failed or timed out.
     #[error("cannot register with the controller: {0}")]
     Register(String),
-    /// Startup failed because the controller could not be made to bump the leader epochs or shrink the ISRs of
-    /// partitions that may have lost records on this broker.
+    /// Startup failed because the controller could not be made to bump the leader epochs of partitions that may have
+    /// lost records on this broker.
     #[error(
-        "cannot complete recovery: the leader epochs and ISRs of the recovered partitions could not be updated: {0}. \
-         Resolve this cause, then start this node again. In a multi-node cluster, also check that the other nodes are \
+        "cannot complete recovery: the leader epochs of the recovered partitions could not be updated: {0}. Resolve \
+         this cause, then start this node again. In a multi-node cluster, also check that the other nodes are \
          running and have an active controller"
     )]
     LeaderEpochBump(String),

@@ -81,9 +81,9 @@ impl Broker {
     ) -> Result<Arc<Broker>, StartError> {
         let min_insync_replicas = settings.setting(MIN_INSYNC_REPLICAS).map(|_| config.min_insync_replicas);
         let node = phases::listen(env.clone(), settings, &config, Stop::new(&stopping)).await?;
-        let (metadata, broker_epoch) = node.join_cluster(&config).await?;
-        let components = node.assemble(metadata.controller, metadata.node, broker_epoch, loggers);
-        components.recover_logs(&env, metadata.is_behind).await?;
+        let (metadata, epochs) = node.join_cluster(&config).await?;
+        let components = node.assemble(metadata.controller, metadata.node, epochs.current, loggers);
+        components.recover_logs(&env, metadata.is_behind, epochs).await?;
         components.start_tasks(&node.network);
         components.initialize_cluster(&node.network, &config.initial_topics, min_insync_replicas).await?;
         components.serve_clients(&node.network);
@@ -111,7 +111,8 @@ impl Broker {
             clean = blocking(&*self.network.env.tasks, move || partitions.checkpoint_metadata()).await.unwrap_or(false);
         }
         if clean && !self.controller.log().has_failed() && self.dir.check_in_place() {
-            if let Err(e) = self.dir.mark_clean() {
+            let broker_epoch = if self.partitions.has_crashed_logs() { -1 } else { self.lifecycle.broker_epoch };
+            if let Err(e) = self.dir.mark_clean(broker_epoch) {
                 error!("cannot write the clean shutdown marker; the next start will run log recovery: {e}");
             }
         } else {

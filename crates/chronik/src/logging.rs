@@ -47,6 +47,7 @@ const LOGGERS: &[&str] = &[
     "chronik_broker.lifecycle.initial_topics",
     "chronik_broker.lifecycle.initial_users",
     "chronik_broker.lifecycle.joining",
+    "chronik_broker.lifecycle.log_reports",
     "chronik_broker.lifecycle.manager",
     "chronik_broker.lifecycle.min_insync_replicas",
     "chronik_broker.network.authentication.jwks",

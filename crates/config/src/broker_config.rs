@@ -138,6 +138,8 @@ pub struct BrokerConfig {
     pub leader_balance_interval_ms: Option<u64>,
     /// `unclean.leader.election.enable`
     pub unclean_leader_election_enable: bool,
+    /// `unclean.recovery.timeout.ms`. `None` (-1) means that an election waits for offline replicas indefinitely.
+    pub unclean_recovery_timeout_ms: Option<u64>,
     /// `replica.lag.time.max.ms`
     pub replica_lag_time_max_ms: i64,
     /// Whether `replica.selector.class` lets a consumer that sets `client.rack` fetch from a replica in its rack
@@ -290,6 +292,7 @@ impl BrokerConfig {
             follower_replication_throttled_rate: settings.long("follower.replication.throttled.rate"),
             leader_replication_throttled_rate: settings.long("leader.replication.throttled.rate"),
             unclean_leader_election_enable: settings.bool("unclean.leader.election.enable"),
+            unclean_recovery_timeout_ms: optional_limit(settings, "unclean.recovery.timeout.ms"),
             leader_balance_interval_ms: settings
                 .bool("auto.leader.rebalance.enable")
                 .then(|| get_u64(settings, "leader.imbalance.check.interval.seconds") * 1_000),

@@ -4,6 +4,7 @@
 //! result, and the successful ones share the entry.
 
 mod groups;
+mod log_reports;
 mod security;
 mod size;
 
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 pub use self::groups::{
     CommitOffsets, DeleteOffsets, NewOffset, RemoveGroups, StoreConsumerGroup, StoreGroup, WriteLimits,
 };
+pub use self::log_reports::{LogReport, LogSummary, LogTrust, ReportLogs};
 pub use self::security::{
     AclFilter, AlterQuotas, AlterScramCredentials, ChangeDelegationToken, CreateAcls, CreateDelegationToken,
     DeleteAcls, NewCredential, QuotaChanges, ScramChange,
@@ -134,6 +136,8 @@ pub enum Request {
     CreateDelegationToken(CreateDelegationToken),
     /// Renews or expires a delegation token.
     ChangeDelegationToken(ChangeDelegationToken),
+    /// Describes the logs of leaderless partitions and of incomplete replicas.
+    ReportLogs(ReportLogs),
 }
 
 /// A group coordinator's write to the metadata log. A broker learns only after a delay that it is no longer a group's
@@ -245,7 +249,7 @@ pub enum Response {
     AllocateProducerIds(Result<ProducerIdBlock, AllocateProducerIdsError>),
     /// The resulting log start offset.
     ChangeLogStart(Result<Offset, ChangeLogStartError>),
-    /// The number of partitions whose leader epoch, ISR or ELR was changed.
+    /// The number of partitions whose leader epoch was bumped.
     RaiseLeaderEpochs(Result<u32, LimitError>),
     /// The result of storing the classic group.
     StoreGroup(Result<(), GroupError>),
@@ -279,6 +283,8 @@ pub enum Response {
     CreateDelegationToken(Result<DelegationTokenRecord, DelegationTokenError>),
     /// The token's new expiry time in milliseconds since the Unix epoch.
     ChangeDelegationToken(Result<i64, DelegationTokenError>),
+    /// The result of processing the reports. Stale reports are ignored without an error.
+    ReportLogs(Result<(), LimitError>),
 }
 
 /// A request to change finalized feature levels atomically (KIP-1022).
@@ -729,8 +735,7 @@ pub struct ChangeLogStart {
 /// `flush.mode=async`.
 ///
 /// The controller bumps the leader epochs so that clients detect the truncation (KIP-320) instead of reading different
-/// records at the same offsets. It also removes the broker from the ELR if another replica can lead (KIP-966). The
-/// response is the number of partitions changed.
+/// records at the same offsets. The response is the number of partitions changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaiseLeaderEpochs {
     /// The ID of the reporting broker.
@@ -746,14 +751,4 @@ pub struct RaiseLeaderEpochs {
     /// -1 skips none.
     #[serde(rename = "above")]
     pub above_epoch: LeaderEpoch,
-    /// Whether the broker crashed and may have lost records that it acknowledged as a leader or follower. If so, it is
-    /// removed from each ISR that has another live member. `false` if the request omits the field.
-    #[serde(default, rename = "is_unsynced")]
-    pub has_crashed: bool,
-    /// Whether the reporting broker flushed records before acknowledging them (`flush.mode=sync`). If so, a crash alone
-    /// cannot have lost those records, so the broker may become an eligible leader replica (ELR) when it is removed
-    /// from the ISR after a crash.
-    #[serde(default)]
-    #[serde(rename = "was_synced")]
-    pub was_flushed: bool,
 }

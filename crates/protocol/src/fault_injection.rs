@@ -14,11 +14,20 @@ pub enum Fault {
     ProducersUnknownToNewLeader,
     /// The log of a deleted topic is opened as the log of a new topic with the same name.
     DeletedTopicLogReused,
+    /// If the ISR is empty, the controller elects the first unfenced ELR member without comparing the replicas' logs.
+    ElectionIgnoresLogs,
+    /// A replica that knows that it lacks records does not report that, so it stays in the ISR and can lead.
+    IncompleteReplicaLeads,
 }
 
 impl Fault {
     /// All faults that can be injected.
-    pub const ALL: [Fault; 2] = [Fault::ProducersUnknownToNewLeader, Fault::DeletedTopicLogReused];
+    pub const ALL: [Fault; 4] = [
+        Fault::ProducersUnknownToNewLeader,
+        Fault::DeletedTopicLogReused,
+        Fault::ElectionIgnoresLogs,
+        Fault::IncompleteReplicaLeads,
+    ];
 }
 
 #[cfg(debug_assertions)]

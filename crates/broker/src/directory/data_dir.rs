@@ -29,6 +29,8 @@ const ALLOWED_IN_NEW_DIRECTORY: [&str; 6] = [".DS_Store", ".gitignore", ".gitkee
 /// Name of the clean shutdown marker, the same as Kafka's. It is written as the last step of a clean shutdown and
 /// removed at startup.
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
+/// The marker's contents before the broker epoch and a closing brace, in Kafka's format (KIP-966).
+const CLEAN_SHUTDOWN_PREFIX: &str = "{\"version\":0,\"brokerEpoch\":";
 /// Version of the data directory layout that this build writes. A directory with a higher version is refused, and one
 /// with a lower version is upgraded. Version 1 has an older metadata log format, which the `quorum` crate can still
 /// read.
@@ -144,8 +146,9 @@ pub(crate) struct DataDir {
     identity: ArcSwap<Identity>,
     /// The layout version that the directory had when it was opened.
     format: u32,
-    /// Whether the broker's previous run ended with a clean shutdown.
-    was_clean: bool,
+    /// The broker epoch in the clean shutdown marker, which is -1 if the marker has none, or `None` if the broker's
+    /// previous run did not end with a clean shutdown.
+    clean_epoch: Option<i64>,
     unclean: UncleanTracker,
     /// Subscribers are notified when the disk state changes, and when the disk becomes slow or stops being slow.
     health: watch::Sender<DiskHealth>,
@@ -200,14 +203,14 @@ impl DataDir {
                 (identity, FORMAT)
             }
         };
-        let was_clean = take_clean_marker(&*env.disk, path).map_err(io)?;
-        let unclean = UncleanTracker::open(env.disk.clone(), path.to_owned(), was_clean).map_err(io)?;
+        let clean_epoch = take_clean_marker(&*env.disk, path).map_err(io)?;
+        let unclean = UncleanTracker::open(env.disk.clone(), path.to_owned(), clean_epoch.is_some()).map_err(io)?;
         Ok(DataDir {
             env,
             path: path.to_owned(),
             identity: ArcSwap::from_pointee(identity),
             format,
-            was_clean,
+            clean_epoch,
             unclean,
             health: watch::Sender::default(),
             log_syncs: SyncTimer::default(),
@@ -226,7 +229,7 @@ impl DataDir {
     /// Writes the clean shutdown marker back if it existed when the directory was opened, because opening removes it.
     /// Every log that this process opened must be closed first.
     pub(crate) fn restore_clean_marker(&self) -> io::Result<()> {
-        if self.was_clean { self.mark_clean() } else { Ok(()) }
+        self.clean_epoch.map_or(Ok(()), |broker_epoch| self.mark_clean(broker_epoch))
     }
 
     /// Upgrades `chronik.format` in `meta.properties`, so that older versions of Chronik refuse the directory. Call
@@ -267,7 +270,13 @@ impl DataDir {
 
     /// Returns whether the broker's previous run ended with a clean or an unclean shutdown.
     pub(crate) fn last_shutdown(&self) -> LastShutdown {
-        if self.was_clean { LastShutdown::Clean } else { LastShutdown::Unclean }
+        if self.clean_epoch.is_some() { LastShutdown::Clean } else { LastShutdown::Unclean }
+    }
+
+    /// Returns whether the process that was registered with `broker_epoch` wrote the clean shutdown marker. A marker
+    /// with an earlier epoch means that the directory was restored from a copy.
+    pub(crate) fn was_closed_by(&self, broker_epoch: i64) -> bool {
+        broker_epoch >= 0 && self.clean_epoch == Some(broker_epoch)
     }
 
     /// Runs a job on the dedicated fsync threads.
@@ -396,20 +405,26 @@ impl DataDir {
     }
 
     /// Writes the clean shutdown marker, which lets the next start skip log recovery. This must be the last write to
-    /// the directory.
-    pub(crate) fn mark_clean(&self) -> io::Result<()> {
-        fs::replace_file(&*self.env.disk, &self.path.join(CLEAN_SHUTDOWN), b"{\"version\":0,\"brokerEpoch\":-1}")
+    /// the directory. `broker_epoch` is -1 if the next process must not assume that the logs are complete.
+    pub(crate) fn mark_clean(&self, broker_epoch: i64) -> io::Result<()> {
+        let contents = format!("{CLEAN_SHUTDOWN_PREFIX}{broker_epoch}}}");
+        fs::replace_file(&*self.env.disk, &self.path.join(CLEAN_SHUTDOWN), contents.as_bytes())
     }
 }
 
-fn take_clean_marker(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
+/// Removes the clean shutdown marker. Returns its broker epoch, -1 if that is unreadable, or `None` if there is no
+/// marker.
+fn take_clean_marker(disk: &dyn Disk, path: &Path) -> io::Result<Option<i64>> {
     let marker = path.join(CLEAN_SHUTDOWN);
-    let was_clean = disk.exists(&marker)?;
-    if was_clean {
-        disk.remove_file(&marker)?;
-        disk.sync_dir(path)?;
+    if !disk.exists(&marker)? {
+        return Ok(None);
     }
-    Ok(was_clean)
+    let contents = fs::read_file(disk, &marker, MAX_META_BYTES).ok().flatten().unwrap_or_default();
+    let text = String::from_utf8_lossy(&contents);
+    let digits = text.strip_prefix(CLEAN_SHUTDOWN_PREFIX).and_then(|rest| rest.strip_suffix('}'));
+    disk.remove_file(&marker)?;
+    disk.sync_dir(path)?;
+    Ok(Some(digits.and_then(|digits| digits.parse().ok()).unwrap_or(-1)))
 }
 
 /// Returns whether `text` can be stored as a cluster ID. Kafka accepts any string, but it must fit on one line of

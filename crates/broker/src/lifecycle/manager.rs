@@ -16,6 +16,7 @@ use tracing::{error, info, warn};
 
 use super::joining::JoiningNode;
 use crate::directory::DataDir;
+use crate::partitions::Partitions;
 use crate::peers::Peers;
 use crate::reconciler::Reconciler;
 use crate::state::{Event, ISOLATION_TIMEOUT_MS, Phase, Session, SharedState};
@@ -38,6 +39,7 @@ pub(crate) struct BrokerLifecycle {
     pub(crate) env: Env,
     pub(crate) controller: ControllerHandle,
     pub(crate) reconciler: Arc<Reconciler>,
+    pub(crate) partitions: Arc<Partitions>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) node: JoiningNode,
     pub(crate) broker_epoch: i64,
@@ -64,8 +66,8 @@ impl BrokerLifecycle {
         self.state.get().fatal_error.clone().unwrap_or_default()
     }
 
-    /// Spawns the tasks that send heartbeats and detect isolation and removal until the broker stops. Call this after
-    /// log recovery.
+    /// Spawns the tasks that send heartbeats and log reports and detect isolation and removal until the broker stops.
+    /// Call this after log recovery.
     pub(crate) fn start(self: &Arc<Self>, stop: Stop) {
         let lifecycle = self.clone();
         let work = async move {
@@ -73,7 +75,8 @@ impl BrokerLifecycle {
                 // A standalone broker is its own controller and needs no heartbeats, so they start only when it becomes
                 // a quorum member.
                 let _ = lifecycle.controller.subscribe().wait_for(|image| lifecycle.node.is_member(image)).await;
-                tokio::join!(biased; lifecycle.send_heartbeats(), lifecycle.watch_for_isolation());
+                let (heartbeats, reports) = (lifecycle.send_heartbeats(), lifecycle.report_logs());
+                tokio::join!(biased; heartbeats, lifecycle.watch_for_isolation(), reports);
             };
             tokio::join!(biased; lifecycle.watch_for_removal(), run);
         };

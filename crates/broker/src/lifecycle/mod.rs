@@ -1,10 +1,11 @@
 //! This broker's membership in the cluster, from startup to shutdown: joining the quorum, registration, the initial
-//! users and topics, heartbeats and controlled shutdown.
+//! users and topics, heartbeats, log reports and controlled shutdown.
 
 mod advertised;
 mod initial_topics;
 mod initial_users;
 mod joining;
+mod log_reports;
 mod manager;
 mod min_insync_replicas;
 mod registration;
@@ -15,4 +16,4 @@ pub(crate) use initial_users::create_initial_users;
 pub(crate) use joining::{JoiningNode, Membership, resolve_membership};
 pub(crate) use manager::BrokerLifecycle;
 pub(crate) use min_insync_replicas::publish_min_insync_replicas;
-pub(crate) use registration::{Registration, quorum_address};
+pub(crate) use registration::{BrokerEpochs, Registration, quorum_address};

@@ -18,6 +18,15 @@ use crate::error::StartError;
 /// Backoff between registration attempts.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
+/// The broker epochs that a registration establishes.
+#[derive(Clone, Copy)]
+pub(crate) struct BrokerEpochs {
+    pub(crate) current: i64,
+    /// The epoch of the registration that this one replaced, or -1 if there was none. It equals `current` if the
+    /// request was repeated after it had taken effect.
+    pub(crate) previous: i64,
+}
+
 /// The broker's registration request. Its endpoints and IDs are fixed for the lifetime of the process.
 pub(crate) struct Registration(RegisterBroker);
 
@@ -45,22 +54,21 @@ impl Registration {
         self.0.incarnation_id
     }
 
-    /// Registers this broker as `node_id` and returns its broker epoch, which is in the local metadata image on return.
-    /// Retries for up to `max_wait` while there is no active controller or the session of an earlier process has not
-    /// expired.
+    /// Registers this broker as `node_id`. The registration is in the local metadata image on return. Retries for up to
+    /// `max_wait` while there is no active controller or the session of an earlier process has not expired.
     pub(crate) async fn register(
         self,
         node_id: BrokerId,
         controller: &ControllerHandle,
         max_wait: Duration,
-    ) -> Result<i64, StartError> {
+    ) -> Result<BrokerEpochs, StartError> {
         let request = RegisterBroker { broker_id: node_id, ..self.0 };
         let deadline = Instant::now() + max_wait;
         loop {
             let replaces = controller.image().broker(node_id).map_or(-1, |broker| broker.epoch);
             let request = RegisterBroker { previous_epoch: Some(replaces), ..request.clone() };
             let (reason, is_final) = match controller.register_broker(request).await {
-                Ok(Ok(registered)) => return Ok(registered.broker_epoch),
+                Ok(Ok(registered)) => return Ok(BrokerEpochs { current: registered.broker_epoch, previous: replaces }),
                 Ok(Err(e)) => (e.to_string(), !e.is_retriable()),
                 // The controller is out of disk space or file descriptors. If it is another node, a retry can succeed,
                 // because a controller that cannot write to its disk transfers leadership.

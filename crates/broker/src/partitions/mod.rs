@@ -5,6 +5,7 @@
 
 mod apply_image;
 mod compaction;
+mod eligibility;
 mod eviction;
 mod open_partitions;
 mod opening;
@@ -42,6 +43,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tracing::{error, warn};
 
+use self::eligibility::Eligibility;
 use self::open_partitions::OpenPartitions;
 use self::readable::MetaPartition;
 use self::removal::Removals;
@@ -85,6 +87,7 @@ pub(crate) struct Partitions {
     /// Cached size in bytes of each closed log.
     closed_bytes: Mutex<HashMap<PartitionKey, u64, foldhash::fast::FixedState>>,
     corruption_found: Notify,
+    eligibility: Eligibility,
 }
 
 impl Partitions {
@@ -119,6 +122,7 @@ impl Partitions {
             retention_due_ms: Mutex::default(),
             closed_bytes: Mutex::default(),
             corruption_found: Notify::new(),
+            eligibility: Eligibility::default(),
         }
     }
 
@@ -128,7 +132,7 @@ impl Partitions {
         let key = PartitionKey { topic_id: topic.id, index };
         let open = self.open.read().get(&key).cloned();
         let partition = open.map_or_else(|| self.open_replica(key, true), Ok)?;
-        if !partition.is_leader() {
+        if !partition.is_leader() || self.is_withheld(&partition) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         partition.mark_used();
@@ -210,7 +214,7 @@ impl Partitions {
         let partitions = keys.iter().map(|key| (key.topic_id, key.index)).collect();
         let broker_id = self.settings.node_id();
         let broker_epoch = self.controller.image().broker(broker_id).map(|broker| broker.epoch);
-        RaiseLeaderEpochs { broker_id, broker_epoch, partitions, above_epoch, has_crashed: false, was_flushed: false }
+        RaiseLeaderEpochs { broker_id, broker_epoch, partitions, above_epoch }
     }
 
     /// Requests that the controller bump a partition's leader epoch above `above_epoch`, the latest epoch in its log.

@@ -1,25 +1,26 @@
 //! Startup recovery, which runs before the broker serves requests.
 //!
 //! Recovery cleans up orphaned directories and, after an unclean shutdown, recovers the logs that were being written
-//! to. It then has the controller update the ISRs and leader epochs of partitions that may have lost records. All other
-//! logs were closed cleanly and are opened on first use.
+//! to. All other logs were closed cleanly and are opened on first use.
+//!
+//! A restarted broker is in no ISR that it shares with other replicas, because the controller fenced its previous
+//! process. It can still lead partitions that have no other replica, so recovery bumps their leader epochs.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use chronik_config::FlushMode;
 use chronik_env::Env;
 use chronik_env::task::blocking;
 use chronik_metadata::controller::RECOVERY_EPOCH_BUMP;
 use chronik_metadata::request::RaiseLeaderEpochs;
 use chronik_metadata::{Image, Partition, Topic};
-use chronik_protocol::types::{BrokerId, PartitionId, PartitionKey, TopicName};
+use chronik_protocol::types::{PartitionId, PartitionKey, TopicName};
 use chronik_quorum::ControllerHandle;
 use chronik_storage::{LastShutdown, OpenError, unclean};
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tracing::{error, info};
 
 use super::Partitions;
@@ -61,58 +62,31 @@ impl Partitions {
         self.dir.unclean().finish_recovery(unrecovered)
     }
 
-    /// Returns the partitions with `flush.mode=async` that were not closed cleanly and have this broker in their ISR or
-    /// ELR. This broker may have lost records that it acknowledged for them as leader or follower.
-    fn unclean_async_replicas(&self, image: &Image) -> Vec<PartitionKey> {
-        let includes_self = |ids: &[BrokerId]| ids.contains(&self.settings.node_id());
-        self.unclean_keys_where(image, |topic, metadata| {
-            (includes_self(metadata.isr()) || includes_self(metadata.elr())) && self.is_async(image, topic)
-        })
-    }
-
-    /// Returns the partitions that were not closed cleanly and whose ISR contains this broker and at least one other.
-    /// If `was_flushed` is true, only partitions with `flush.mode=sync` are returned; otherwise only those with
-    /// `flush.mode=async`.
+    /// Returns the partitions that this broker leads and that were not closed cleanly.
     ///
-    /// Even an fsynced log can lose records, because recovery treats corruption at its end as an incomplete write and
-    /// truncates it.
-    fn unclean_in_shared_isr(&self, image: &Image, was_flushed: bool) -> Vec<PartitionKey> {
-        let is_shared =
-            |metadata: &Partition| metadata.isr().contains(&self.settings.node_id()) && metadata.isr().len() > 1;
-        self.unclean_keys_where(image, |topic, metadata| {
-            is_shared(metadata) && self.is_async(image, topic) != was_flushed
-        })
-    }
-
-    /// Returns the partitions with `flush.mode=sync` that this broker leads and that were not closed cleanly.
-    ///
-    /// These partitions fsync before acknowledging, but a crash can still lose records that were written while the
-    /// topic used `flush.mode=async`. Partitions without files are included, because a power loss may have removed the
-    /// files.
-    fn unclean_sync_leaders(&self, image: &Image) -> Vec<PartitionKey> {
-        let node_id = self.settings.node_id();
-        self.unclean_keys_where(image, |topic, metadata| metadata.leader == node_id && !self.is_async(image, topic))
-    }
-
-    fn is_async(&self, image: &Image, topic: &Topic) -> bool {
-        self.topic_config(image, topic.name()).flush_mode == FlushMode::Async
-    }
-
-    fn unclean_keys_where(&self, image: &Image, predicate: impl Fn(&Topic, &Partition) -> bool) -> Vec<PartitionKey> {
-        let mut keys = keys_where(image, predicate);
+    /// Even with `flush.mode=sync`, a crash can lose records that were written while the topic used `flush.mode=async`.
+    /// Partitions without files are included, because a power loss may have removed the files.
+    fn unclean_leaders(&self, image: &Image) -> Vec<PartitionKey> {
+        let mut keys = self.led_partitions(image);
         keys.retain(|key| self.dir.unclean().start_mode(*key) == LastShutdown::Unclean);
         keys
     }
 
+    /// Returns the partitions that have this broker in their ELR according to `image`.
+    pub(crate) fn elr_partitions(&self, image: &Image) -> Vec<PartitionKey> {
+        let node_id = self.settings.node_id();
+        keys_where(image, |metadata| metadata.elr().contains(&node_id))
+    }
+
     /// Returns all partitions that this broker leads according to `image`.
     fn led_partitions(&self, image: &Image) -> Vec<PartitionKey> {
-        keys_where(image, |_, metadata| metadata.leader == self.settings.node_id())
+        keys_where(image, |metadata| metadata.leader == self.settings.node_id())
     }
 }
 
-fn keys_where(image: &Image, predicate: impl Fn(&Topic, &Partition) -> bool) -> Vec<PartitionKey> {
+fn keys_where(image: &Image, predicate: impl Fn(&Partition) -> bool) -> Vec<PartitionKey> {
     let keys_of_topic = |topic| {
-        let matching = (0..).zip(Topic::partitions(topic)).filter(|(_, metadata)| predicate(topic, metadata));
+        let matching = (0..).zip(Topic::partitions(topic)).filter(|(_, metadata)| predicate(metadata));
         matching.map(|(index, _)| PartitionKey { topic_id: topic.id, index }).collect::<Vec<_>>()
     };
     image.topics().flat_map(keys_of_topic).collect()
@@ -123,10 +97,6 @@ const RECOVERY_THREADS: usize = 2;
 
 /// Backoff between attempts to bump leader epochs.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-
-/// Interval at which a broker that is recovering from a crash repeats its request to be removed from ISRs, if the
-/// metadata has not changed.
-const LEAVE_ISR_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Maximum number of partitions in one request to bump leader epochs, which becomes one batch in the metadata log.
 const PARTITIONS_PER_REQUEST: usize = 10_000;
@@ -170,56 +140,23 @@ async fn bump_epochs(
     }
 }
 
-/// After a crash, removes this broker from the ISR of every partition that was not closed cleanly and has another live
-/// ISR member, so that a replica that did not crash leads it. Returns once this broker no longer shares the ISR of any
-/// such partition with another broker. The controller removes members that also crashed or that stay offline.
-async fn leave_shared_isrs(
-    partitions: &Partitions,
-    controller: &ControllerHandle,
-    max_wait: Duration,
-) -> Result<(), StartError> {
-    let mut images = controller.subscribe();
-    let deadline = Instant::now() + max_wait;
-    loop {
-        let image = images.borrow_and_update().clone();
-        let shared =
-            [true, false].map(|was_flushed| (was_flushed, partitions.unclean_in_shared_isr(&image, was_flushed)));
-        if shared.iter().all(|(_, keys)| keys.is_empty()) {
-            return Ok(());
-        }
-        if Instant::now() >= deadline {
-            return Err(StartError::LeaderEpochBump(format!(
-                "timed out after {} ms waiting for the other ISR members to register or be fenced. This broker \
-                 crashed, so it cannot start until the controller decides which replicas stay in the ISR",
-                max_wait.as_millis()
-            )));
-        }
-        for (was_flushed, keys) in shared {
-            for chunk in keys.chunks(PARTITIONS_PER_REQUEST) {
-                let request = partitions.epoch_bump_request(chunk, -1);
-                let request = RaiseLeaderEpochs { has_crashed: true, was_flushed, ..request };
-                bump_epochs(controller, request, max_wait).await?;
-            }
-        }
-        // The result is ignored: a timeout leads to a retry, and if the controller is shutting down, the next request
-        // to it fails.
-        let _ = timeout(LEAVE_ISR_RETRY_INTERVAL, images.changed()).await;
-    }
-}
-
 /// Runs startup recovery. Disk I/O runs on blocking threads, so health checks stay responsive. `is_metadata_behind`
 /// means that the operator accepted a loss of metadata, in which case the leader epochs of all partitions that this
-/// broker leads are bumped.
+/// broker leads are bumped. `previous_epoch` is the broker epoch of the previous process.
 pub(crate) async fn recover(
     env: &Env,
     partitions: &Arc<Partitions>,
     controller: &ControllerHandle,
     is_metadata_behind: bool,
+    previous_epoch: i64,
 ) -> Result<(), StartError> {
     let started_ms = env.clock.monotonic_ms();
     let tasks = &*env.tasks;
     let aborted = || StartError::Recovery(io::Error::other("a recovery task was aborted before it finished"));
     let (partitions, image) = (partitions.clone(), controller.image());
+    if !partitions.dir.was_closed_by(previous_epoch) {
+        partitions.mark_crashed(partitions.elr_partitions(&image));
+    }
 
     let (sweeper, sweep_image) = (partitions.clone(), image.clone());
     let sweep_result = blocking(tasks, move || sweeper.sweep(&sweep_image)).await.ok_or_else(aborted)?;
@@ -239,18 +176,9 @@ pub(crate) async fn recover(
         worker.await.ok_or_else(aborted)?;
     }
     let recovered = queue.to_recover.len();
-    // The ISR and leader epoch changes are sent to the controller before log recovery is marked as finished, so that
-    // after a crash in between, the next start sends them again.
+    // The leader epoch changes are sent to the controller before log recovery is marked as finished, so that after a
+    // crash in between, the next start sends them again.
     let max_wait = Duration::from_millis(queue.partitions.settings.config().initial_broker_registration_timeout_ms);
-    // After a crash, this broker first hands leadership to other in-sync replicas, then bumps the leader epochs of the
-    // partitions that it still leads. The handover may take at least two session timeouts before it times out, because
-    // an offline ISR member is removed only when its session expires.
-    let two_session_timeouts = Duration::from_millis(2 * queue.partitions.settings.config().broker_session_timeout_ms);
-    leave_shared_isrs(&queue.partitions, controller, max_wait.max(two_session_timeouts)).await?;
-    for chunk in queue.partitions.unclean_async_replicas(&queue.image).chunks(PARTITIONS_PER_REQUEST) {
-        let request = queue.partitions.epoch_bump_request(chunk, -1);
-        bump_epochs(controller, RaiseLeaderEpochs { has_crashed: true, ..request }, max_wait).await?;
-    }
     let image = controller.image();
     let (to_bump, above) = if is_metadata_behind {
         let all = queue.partitions.led_partitions(&image);
@@ -258,7 +186,7 @@ pub(crate) async fn recover(
         let highest = highest.map(|metadata| metadata.leader_epoch).max().unwrap_or(-1);
         (all, highest.saturating_add(RECOVERY_EPOCH_BUMP))
     } else {
-        (queue.partitions.unclean_sync_leaders(&image), -1)
+        (queue.partitions.unclean_leaders(&image), -1)
     };
     for chunk in to_bump.chunks(PARTITIONS_PER_REQUEST) {
         bump_epochs(controller, queue.partitions.epoch_bump_request(chunk, above), max_wait).await?;

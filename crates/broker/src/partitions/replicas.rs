@@ -23,7 +23,8 @@ impl Partitions {
     pub(crate) fn get_replica(&self, topic: &Topic, index: PartitionId) -> Result<Arc<Partition>, ErrorCode> {
         match self.get_leader(topic, index) {
             Err(ErrorCode::NotLeaderOrFollower) => {
-                self.get_follower(PartitionKey { topic_id: topic.id, index }).ok_or(ErrorCode::NotLeaderOrFollower)
+                let follower = self.get_follower(PartitionKey { topic_id: topic.id, index });
+                follower.filter(|partition| !self.is_withheld(partition)).ok_or(ErrorCode::NotLeaderOrFollower)
             }
             found => found,
         }
@@ -48,7 +49,9 @@ impl Partitions {
     /// Requests any due ISR changes for the open partitions that this broker leads, which removes lagging followers.
     /// Call this periodically.
     pub(crate) fn maybe_alter_isrs(self: &Arc<Self>) {
-        for partition in self.all_open().iter().filter(|partition| partition.is_leader()) {
+        for partition in
+            self.all_open().iter().filter(|partition| partition.is_leader() && !self.is_withheld(partition))
+        {
             self.maybe_alter_isr(partition);
         }
     }

@@ -34,7 +34,7 @@ impl Partitions {
         lookup: Lookup,
     ) -> Result<Arc<Partition>, ErrorCode> {
         match self.get_if_open(topic.id, index) {
-            Some(partition) if partition.is_leader() => {
+            Some(partition) if partition.is_leader() && !self.is_withheld(&partition) => {
                 partition.mark_used();
                 Ok(partition)
             }

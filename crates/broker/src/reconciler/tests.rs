@@ -56,14 +56,7 @@ fn leader_epoch_bump_applies_to_open_log() {
             );
         }
         let partitions = vec![(partition.key.topic_id, 0)];
-        let request = RaiseLeaderEpochs {
-            broker_id: LOCAL_BROKER,
-            broker_epoch: None,
-            partitions,
-            above_epoch: 6,
-            has_crashed: false,
-            was_flushed: false,
-        };
+        let request = RaiseLeaderEpochs { broker_id: LOCAL_BROKER, broker_epoch: None, partitions, above_epoch: 6 };
         api.controller
             .raise_leader_epochs(request)
             .await

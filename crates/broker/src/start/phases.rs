@@ -23,7 +23,7 @@ use crate::groups::Groups;
 use crate::handlers::data::{FetchSessions, ProducerIds};
 use crate::handlers::{admin, cluster, data, group};
 use crate::http::{self, MonitoredBroker};
-use crate::lifecycle::{self, AdvertisedEndpoints, BrokerLifecycle, JoiningNode, Registration};
+use crate::lifecycle::{self, AdvertisedEndpoints, BrokerEpochs, BrokerLifecycle, JoiningNode, Registration};
 use crate::maintenance::{self, MaintenanceContext};
 use crate::metrics::Metrics;
 use crate::network::{self, Connections, IdentityProviders, Network, NodeAccounts, StartupGate, TlsListeners};
@@ -111,17 +111,22 @@ pub(super) async fn listen(
 
 impl Node {
     /// Opens the metadata log, joins or forms a cluster, and registers with the controller. Also returns the broker
-    /// epoch.
-    pub(super) async fn join_cluster(&self, config: &BrokerConfig) -> Result<(StartedMetadata, i64), StartError> {
+    /// epochs.
+    pub(super) async fn join_cluster(
+        &self,
+        config: &BrokerConfig,
+    ) -> Result<(StartedMetadata, BrokerEpochs), StartError> {
         let Node { network, dir, checkpoints, addresses, .. } = self;
         let registration = Registration::new(&network.env, config, dir.identity().directory_id, addresses);
         let incarnation_id = registration.incarnation_id();
         let started =
             metadata::open(&network.env, config, dir, checkpoints, &network.peers, addresses, incarnation_id).await?;
         network.settings.set_node_id(started.node.node_id);
-        let timeout = Duration::from_millis(config.initial_broker_registration_timeout_ms);
-        let broker_epoch = registration.register(started.node.node_id, &started.controller, timeout).await?;
-        Ok((started, broker_epoch))
+        // After a crash, the controller may need a session timeout to fence the previous process.
+        let timeout_ms = config.initial_broker_registration_timeout_ms.max(2 * config.broker_session_timeout_ms);
+        let timeout = Duration::from_millis(timeout_ms);
+        let epochs = registration.register(started.node.node_id, &started.controller, timeout).await?;
+        Ok((started, epochs))
     }
 
     /// Creates the broker's components and connects them to each other. It starts no tasks.
@@ -237,6 +242,7 @@ impl Node {
             env: env.clone(),
             controller: controller.clone(),
             reconciler,
+            partitions: partitions.clone(),
             peers: peers.clone(),
             node,
             broker_epoch,
@@ -250,8 +256,13 @@ impl Node {
 
 impl Components {
     /// Recovers the partition logs that were not closed cleanly. `is_behind` is [`StartedMetadata::is_behind`].
-    pub(super) async fn recover_logs(&self, env: &Env, is_behind: bool) -> Result<(), StartError> {
-        partitions::recover(env, &self.partitions, &self.controller, is_behind).await?;
+    pub(super) async fn recover_logs(
+        &self,
+        env: &Env,
+        is_behind: bool,
+        epochs: BrokerEpochs,
+    ) -> Result<(), StartError> {
+        partitions::recover(env, &self.partitions, &self.controller, is_behind, epochs.previous).await?;
         if is_behind {
             // The operator chose to start despite lost metadata log records. The log now ends before its saved recovery
             // point, so a new recovery point is saved. Otherwise the next start would report the same loss again.
@@ -277,7 +288,7 @@ impl Components {
         self.lifecycle.start(stop.clone());
     }
 
-    /// Waits for the other nodes, and then stores the cluster's initial settings, users and topics.
+    /// Waits for the other nodes and for elections, and then stores the cluster's initial settings, users and topics.
     /// `min_insync_replicas` is this node's `min.insync.replicas`, if it is set.
     pub(super) async fn initialize_cluster(
         &self,
@@ -286,6 +297,7 @@ impl Components {
         min_insync_replicas: Option<usize>,
     ) -> Result<(), StartError> {
         self.lifecycle.wait_for_cluster_formation().await;
+        self.lifecycle.wait_for_elections().await;
         let (controller, config) = (&self.controller, settings.config());
         // In a cluster, creating the initial users and topics may have to wait for nodes that are still starting.
         let is_standalone = controller.image().quorum().next().is_none();

@@ -85,7 +85,8 @@ pub(super) const KEYS: &[Key] = &[
         "Maximum rate, in bytes per second, at which this broker fetches the replicas listed in the topic setting \
          `follower.replication.throttled.replicas`.").is(Supported),
     broker("initial.broker.registration.timeout.ms", Int, Some("60000"), AtLeast(0), Medium, ReadOnly,
-        "How long a starting broker tries to register with the controller before it exits.").is(Supported),
+        "How long a starting broker tries to register with the controller before it exits. Chronik waits at least \
+         twice `broker.session.timeout.ms`, so that the session of a crashed process can expire.").is(Supported),
     broker("inter.broker.protocol.version", String, None, Any, Low, ReadOnly,
         "Removed from Kafka.").is(Removed),
     broker("internal.metadata.delete.delay.millis", Long, Some("60000"), Any, Low, ReadOnly,
@@ -182,6 +183,10 @@ pub(super) const KEYS: &[Key] = &[
          lose acknowledged records. Topics can override this.").is(Supported),
     broker("unclean.leader.election.interval.ms", Long, Some("300000"), AtLeast(1), Medium, ReadOnly,
         "How often to check for partitions that need an unclean leader election.").is(Internal),
+    broker("unclean.recovery.timeout.ms", Long, Some("30000"), AtLeast(-1), Medium, ReadOnly,
+        "How long a partition with an empty ISR waits for offline replicas if the available ones have crashed and \
+         are too few to prove that they have all committed records. The controller then elects the most complete \
+         available replica. -1 waits indefinitely.").is(Extension),
     broker("unstable.api.versions.enable", Boolean, Some("false"), Any, High, ReadOnly,
         "Whether the broker advertises unstable API versions. Internal to Kafka; Chronik ignores it.").is(Internal),
     broker("unstable.feature.versions.enable", Boolean, Some("false"), Any, High, ReadOnly,

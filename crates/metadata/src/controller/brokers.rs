@@ -3,7 +3,6 @@
 use chronik_protocol::types::BrokerId;
 
 use super::EntryBuilder;
-use super::sessions::is_local_broker;
 use crate::error::{RegisterBrokerError, UnregisterBrokerError};
 use crate::image::{Broker, Configs, Image, has_drain};
 use crate::record::{self, Record};
@@ -23,8 +22,8 @@ impl EntryBuilder<'_> {
     /// starts fenced, and is accepted only after the previous one is fenced, because that one may still be running. Its
     /// broker epoch is the offset of the entry, so epochs only increase.
     ///
-    /// The broker in the controller's own process (`local_incarnation_id`) is unfenced immediately, because any earlier
-    /// registration with its ID belongs to a process that has exited.
+    /// The broker in the controller's own process (`local_incarnation_id`) starts unfenced. It waits like any other for
+    /// its previous incarnation to be fenced, which removes it from all ISRs, unless it is the only broker.
     pub(super) fn register_broker(
         &mut self,
         request: RegisterBroker,
@@ -46,12 +45,15 @@ impl EntryBuilder<'_> {
         }
         let existing = self.image.broker(request.broker_id);
         let is_local =
-            is_local_broker(&self.image, request.broker_id) && request.incarnation_id == local_incarnation_id;
+            self.image.controller() == Some(request.broker_id) && request.incarnation_id == local_incarnation_id;
+        let is_standalone = is_local && self.image.brokers().nth(1).is_none();
         let (broker_epoch, fenced, state_change_offset) = match existing {
             Some(existing) if existing.incarnation_id == request.incarnation_id => {
                 (existing.epoch, existing.fenced, existing.state_change_offset)
             }
-            Some(existing) if !existing.fenced && !is_local => return Err(RegisterBrokerError::Duplicate(existing.id)),
+            Some(existing) if !existing.fenced && !is_standalone => {
+                return Err(RegisterBrokerError::Duplicate(existing.id));
+            }
             _ => (self.offset, !is_local, self.offset),
         };
         self.try_add(vec![Record::RegisterBroker(record::RegisterBroker {
@@ -80,7 +82,7 @@ impl EntryBuilder<'_> {
         if replicas > 0 {
             return Err(UnregisterBrokerError::HasReplicas { broker: broker_id, replicas });
         }
-        if is_local_broker(&self.image, broker_id) {
+        if self.image.controller() == Some(broker_id) {
             return Err(UnregisterBrokerError::Controller(broker_id));
         }
         if broker.is_some_and(|broker| !broker.fenced) {

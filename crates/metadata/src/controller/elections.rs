@@ -3,14 +3,15 @@
 //!
 //! The leader is always in the ISR, and ISR members are always unfenced. A replica that leaves the ISR joins the ELR if
 //! the remaining ISR is smaller than `min.insync.replicas` (KIP-966): the high watermark cannot advance in that state,
-//! so the replica still has every committed record. If the ISR is empty, the first unfenced ELR member becomes the
-//! leader. No other replica is elected automatically, because that could lose records. A broker that has
+//! so the replica still has every committed record. If the ISR is empty, the controller compares the replicas' logs to
+//! elect a leader (see `unclean_recovery`), unless the partition has only one replica. A broker that has
 //! `broker.drain=true`, is shutting down or is low on disk space is elected only if there is no other candidate.
 //!
 //! A reassignment completes in the same record as the ISR change that allows it to complete; see [`ReplicaAssignment`].
 
 use std::collections::BTreeSet;
 
+use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::types::{BrokerId, PartitionId, TopicId};
 
 use super::EntryBuilder;
@@ -40,15 +41,15 @@ fn meets_min_isr(replication_factor: usize, isr_size: usize, min_insync_replicas
     isr_size >= min_insync_replicas.min(replication_factor)
 }
 
-/// Returns the ISR without fenced brokers or, if that would be empty, the first unfenced ELR member. Returns `None` if
-/// the ISR does not change.
+/// Returns the ISR without fenced brokers or, if that would be empty, the partition's only replica once it is
+/// unfenced. Returns `None` if the ISR does not change.
 fn updated_isr(partition: &Partition, unfenced: &BTreeSet<BrokerId>) -> Option<Vec<BrokerId>> {
     let isr = partition.isr();
     if !isr.is_empty() && isr.iter().all(|id| unfenced.contains(id)) {
         return None;
     }
     let mut new_isr: Vec<_> = isr.iter().copied().filter(|id| unfenced.contains(id)).collect();
-    if new_isr.is_empty() {
+    if new_isr.is_empty() && (partition.replicas().len() == 1 || is_injected(Fault::ElectionIgnoresLogs)) {
         let may_lead = |id: &&BrokerId| unfenced.contains(id) && partition.elr().contains(id);
         new_isr.extend(partition.replicas().iter().find(may_lead));
     }
@@ -64,8 +65,13 @@ impl EntryBuilder<'_> {
 
     /// Returns whether a broker should lead partitions only as a last resort, because it has `broker.drain=true`, is
     /// shutting down or is low on disk space.
-    fn should_avoid_leading(&self, broker: BrokerId) -> bool {
+    pub(super) fn should_avoid_leading(&self, broker: BrokerId) -> bool {
         self.handing_over.contains(&broker) || self.image.is_drained(broker)
+    }
+
+    /// Returns the maximum size of an entry that changes many partitions on the controller's own initiative.
+    pub(super) fn max_batch_bytes(&self) -> usize {
+        MAX_BATCH_BYTES.min(self.limits.max_entry_bytes)
     }
 
     /// Returns the record that sets a partition's ISR and updates its leader and ELR accordingly.
@@ -141,7 +147,7 @@ impl EntryBuilder<'_> {
         let can_move_leader = |partition: &Partition| {
             avoided.contains(&partition.leader) && partition.isr().iter().any(|id| !avoided.contains(id))
         };
-        let max_bytes = MAX_BATCH_BYTES.min(self.limits.max_entry_bytes);
+        let max_bytes = self.max_batch_bytes();
         let (mut records, mut bytes) = (Vec::new(), 0);
         for topic in self.image.topics() {
             for (index, partition) in (0..).zip(topic.partitions()) {
@@ -184,7 +190,7 @@ impl EntryBuilder<'_> {
                 }
                 let record = self.isr_removal_record(topic.id, index, partition, node_id);
                 bytes += record.encoded_len() + RECORD_OVERHEAD;
-                if bytes > MAX_BATCH_BYTES.min(self.limits.max_entry_bytes) && !records.is_empty() {
+                if bytes > self.max_batch_bytes() && !records.is_empty() {
                     return records;
                 }
                 records.push(record);

@@ -10,6 +10,7 @@ mod duties;
 mod elections;
 mod features;
 mod groups;
+mod log_comparison;
 mod partitions;
 mod preferred;
 mod producer_ids;
@@ -21,6 +22,7 @@ mod replacements;
 mod scram;
 mod sessions;
 mod topics;
+mod unclean_recovery;
 
 use std::collections::BTreeSet;
 
@@ -32,12 +34,16 @@ use crate::ids::TopicIdGenerator;
 use crate::image::Image;
 use crate::record::Record;
 use crate::request::{
-    Activate, BrokerHeartbeat, ConfigResource, CoordinatorWrite, ElectedLeader, HeartbeatResponse, Limits, Request,
+    Activate, BrokerHeartbeat, ConfigResource, CoordinatorWrite, HeartbeatResponse, Limits, LogTrust, Request,
     Response, WriteLimits,
 };
 use duties::Duties;
 use replacements::{Replacements, replacement_timeout_ms};
 use sessions::{BrokerSessions, BrokerTransitions};
+use unclean_recovery::UncleanRecovery;
+
+pub use log_comparison::ElectionKind;
+pub use unclean_recovery::Election;
 
 /// Topic names that clients cannot create: the metadata log, the audit log, and Apache Kafka's internal topics.
 pub const RESERVED_TOPICS: &[&str] =
@@ -67,6 +73,9 @@ pub struct ControllerConfig {
     pub broker_replacement_timeout_ms: Option<u64>,
     /// `unclean.leader.election.enable`. Dynamic broker and topic configs override this value.
     pub unclean_leader_election_enable: bool,
+    /// `unclean.recovery.timeout.ms`: how long an election waits for offline replicas whose logs may be more complete.
+    /// `None` waits indefinitely.
+    pub unclean_recovery_timeout_ms: Option<u64>,
     /// The interval between preferred leader elections. `None` disables them.
     pub leader_balance_interval_ms: Option<u64>,
     /// The interval between removals of expired delegation tokens. `None` disables them.
@@ -80,6 +89,7 @@ impl Default for ControllerConfig {
             broker_session_timeout_ms: 9_000,
             broker_replacement_timeout_ms: Some(900_000),
             unclean_leader_election_enable: false,
+            unclean_recovery_timeout_ms: Some(30_000),
             leader_balance_interval_ms: None,
             token_expiry_interval_ms: None,
         }
@@ -104,8 +114,8 @@ pub struct TickResult {
     /// The monotonic time in milliseconds by which `Controller::tick` must be called again. `None` if no tick is needed
     /// until the next broker heartbeat.
     pub next_ms: Option<u64>,
-    /// The results of the unclean leader elections in `records`.
-    pub unclean_elections: Vec<ElectedLeader>,
+    /// The elections in `records` that compared the logs of replicas.
+    pub elections: Vec<Election>,
 }
 
 /// The state machine of the active controller for one controller epoch.
@@ -122,6 +132,7 @@ pub struct Controller {
     config: ControllerConfig,
     sessions: BrokerSessions,
     replacements: Replacements,
+    unclean_recovery: UncleanRecovery,
     duties: Duties,
     /// The wall-clock time for timer ticks, in milliseconds since the Unix epoch.
     wall_ms: i64,
@@ -147,6 +158,7 @@ impl Controller {
             config,
             sessions,
             replacements: Replacements::default(),
+            unclean_recovery: UncleanRecovery::default(),
             duties: Duties::default(),
             wall_ms: 0,
             to_fence: Vec::new(),
@@ -166,7 +178,7 @@ impl Controller {
     /// Returns whether recent requests may require ISR or leader changes. If so, the caller should call
     /// [`Controller::tick`] soon.
     pub fn has_pending_work(&self) -> bool {
-        self.needs_partition_scan
+        self.needs_partition_scan || self.unclean_recovery.next_tick_in_ms() == Some(0)
     }
 
     /// Replaces the controller's uncommitted metadata image with `image`. Call this when log entries that the
@@ -221,6 +233,7 @@ impl Controller {
         self.needs_partition_scan |=
             !to_unfence.is_empty() || !to_fence.is_empty() || handing_over != self.handing_over;
         self.handing_over = handing_over;
+        self.unclean_recovery.update(now_ms, self.sessions.statuses(&self.pending_image));
         let mut builder = EntryBuilder::new(
             std::mem::take(&mut self.pending_image),
             self.epoch,
@@ -239,6 +252,10 @@ impl Controller {
         if records.is_empty() {
             records = builder.fencing_records(&to_fence, true);
         }
+        let mut elections = Vec::new();
+        if records.is_empty() {
+            (records, elections) = self.unclean_recovery.elect(&builder, &self.config, self.activation.node_id);
+        }
         if records.is_empty() {
             let timeout_ms = replacement_timeout_ms(&builder.image, &self.config);
             let lost = timeout_ms
@@ -248,21 +265,24 @@ impl Controller {
                 records = builder.replacement_records(now_ms, &lost, &mut self.replacements);
             }
         }
-        let mut unclean_elections = Vec::new();
         match records.is_empty() {
-            true => unclean_elections = self.duties.run(&mut builder, &self.config, self.activation.node_id, now_ms),
+            true => self.duties.run(&mut builder, &self.config, &self.unclean_recovery, now_ms),
             false => builder.add_unchecked(records),
         }
         // An unclean election shrinks the ISR, which changes the condition for completing a reassignment.
-        self.needs_partition_scan |= !unclean_elections.is_empty();
+        self.needs_partition_scan |= elections.iter().any(|election| election.kind.is_unclean());
         let EntryBuilder { image, records, .. } = builder;
         self.pending_image = image;
         self.to_fence = to_fence;
         let next_ms = match records.is_empty() {
-            true => self.sessions.next_ms(now_ms, &self.pending_image).into_iter().chain(self.duties.next_ms()).min(),
+            true => {
+                let sessions_ms = self.sessions.next_ms(now_ms, &self.pending_image);
+                let elections_ms = self.unclean_recovery.next_tick_in_ms().map(|ms| now_ms + ms);
+                [sessions_ms, elections_ms, self.duties.next_ms()].into_iter().flatten().min()
+            }
             false => Some(now_ms),
         };
-        TickResult { records, next_ms, unclean_elections }
+        TickResult { records, next_ms, elections }
     }
 
     /// Returns the milliseconds since a broker's last heartbeat, for reporting why it was fenced. `now_ms` is monotonic
@@ -318,13 +338,19 @@ impl Controller {
             Request::CreateTopics(_) | Request::CreatePartitions(_) => !self.handing_over.is_empty(),
             // An unclean election shrinks the ISR, which changes the condition for completing a reassignment.
             Request::ElectLeaders(r) => r.unclean,
-            Request::RaiseLeaderEpochs(r) => r.has_crashed,
+            // The same applies to the removal of an incomplete replica.
+            Request::ReportLogs(r) => r.reports.iter().any(|report| report.log.trust == LogTrust::Incomplete),
             _ => false,
         };
+        // These requests can enable an unclean election or make log reports obsolete.
+        if matches!(request, Request::SetConfigs(_) | Request::ElectLeaders(_) | Request::DeleteTopics(_)) {
+            self.unclean_recovery.recheck_all();
+        }
         let mut builder = EntryBuilder::new(image, self.epoch, &self.config, &self.handing_over, now_ms);
         builder.max_bytes = builder.max_bytes.max(write_limits.max_entry_bytes);
         if let Request::Activate(activate) = &request {
             self.activation = activate.clone();
+            self.sessions.local_incarnation_id = Some(activate.incarnation_id);
         }
         let response = match request {
             Request::Activate(r) => Response::Activate(builder.activate(r)),
@@ -337,10 +363,8 @@ impl Controller {
             }
             Request::UnregisterBroker(r) => Response::UnregisterBroker(builder.unregister_broker(r)),
             Request::AllocateProducerIds(r) => Response::AllocateProducerIds(builder.allocate_producer_ids(r)),
-            Request::RaiseLeaderEpochs(r) => {
-                let is_alive = |image: &Image, id| self.sessions.is_alive(image, id);
-                Response::RaiseLeaderEpochs(builder.raise_leader_epochs(&r, is_alive))
-            }
+            Request::RaiseLeaderEpochs(r) => Response::RaiseLeaderEpochs(builder.raise_leader_epochs(&r)),
+            Request::ReportLogs(r) => Response::ReportLogs(builder.report_logs(r, &mut self.unclean_recovery)),
             Request::StoreGroup(r) => Response::StoreGroup(builder.store_group(r)),
             Request::StoreConsumerGroup(r) => Response::StoreConsumerGroup(builder.store_consumer_group(r)),
             Request::CommitOffsets(r) => Response::CommitOffsets(builder.commit_offsets(r, write_limits.budget)),
@@ -364,7 +388,7 @@ impl Controller {
                 }
                 Response::JoinQuorum(joined)
             }
-            Request::ElectLeaders(r) => Response::ElectLeaders(builder.elect_leaders(&r)),
+            Request::ElectLeaders(r) => Response::ElectLeaders(builder.elect_leaders(&r, &self.unclean_recovery)),
             Request::AlterPartitionReassignments(r) => {
                 Response::AlterPartitionReassignments(builder.alter_partition_reassignments(r))
             }

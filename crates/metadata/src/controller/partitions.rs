@@ -7,7 +7,6 @@ use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 
 use super::EntryBuilder;
 use crate::error::{AssignmentError, ChangeLogStartError, CreatePartitionsError, LimitError};
-use crate::image::Image;
 use crate::placement;
 use crate::record::{Id, PartitionChange, PartitionRecord, Record};
 use crate::request::{ChangeLogStart, CreatePartitions, CreatePartitionsResult, NewPartitions, RaiseLeaderEpochs};
@@ -156,50 +155,18 @@ impl EntryBuilder<'_> {
         Ok(request.offset)
     }
 
-    /// Handles a broker's report that its logs may have lost records, and returns the number of partitions changed.
-    /// Ignores a request with a stale broker epoch.
-    ///
-    /// Bumps the leader epoch and partition epoch of the partitions that the broker leads. Removes the broker from the
-    /// ELR of other partitions if another replica may have all records (KIP-966). After a crash, removes the broker
-    /// from each ISR that has another live member according to `is_alive`.
-    pub(super) fn raise_leader_epochs(
-        &mut self,
-        request: &RaiseLeaderEpochs,
-        is_alive: impl Fn(&Image, BrokerId) -> bool,
-    ) -> Result<u32, LimitError> {
+    /// Bumps the leader epoch and partition epoch of the listed partitions that the broker leads, and returns their
+    /// number. Ignores a request with a stale broker epoch.
+    pub(super) fn raise_leader_epochs(&mut self, request: &RaiseLeaderEpochs) -> Result<u32, LimitError> {
         let current = self.image.broker(request.broker_id).map(|broker| broker.epoch);
         if request.broker_epoch.is_some() && request.broker_epoch != current {
             return Ok(0);
         }
         let mut records = Vec::new();
         for &(topic_id, index) in &request.partitions {
-            let Some(topic) = self.image.topic_by_id(topic_id) else { continue };
-            let Some(partition) = topic.partition(index) else { continue };
+            let Some(partition) = self.image.partition(topic_id, index) else { continue };
             let is_above = request.above_epoch >= 0 && partition.leader_epoch > request.above_epoch;
-            let other_isr: Vec<_> = partition.isr().iter().copied().filter(|id| *id != request.broker_id).collect();
-            let is_in_isr_with_peers = !other_isr.is_empty() && other_isr.len() < partition.isr().len();
-            if request.has_crashed && (is_in_isr_with_peers || request.was_flushed) {
-                // The other ISR members may have crashed too, so the broker is removed only if one of them is known to
-                // be alive.
-                if is_in_isr_with_peers && other_isr.iter().any(|id| is_alive(&self.image, *id)) {
-                    records.push(match request.was_flushed {
-                        true => {
-                            let min_insync_replicas = self.min_insync_replicas_of(topic.name());
-                            self.isr_change_record(topic, index, partition, other_isr, min_insync_replicas)
-                        }
-                        false => self.isr_removal_record(topic_id, index, partition, request.broker_id),
-                    });
-                }
-                continue;
-            }
-            if partition.leader != request.broker_id {
-                let has_other_candidates = partition.elr().len() > 1 || !partition.isr().is_empty();
-                if partition.elr().contains(&request.broker_id) && has_other_candidates {
-                    records.push(self.isr_removal_record(topic_id, index, partition, request.broker_id));
-                }
-                continue;
-            }
-            if is_above {
+            if partition.leader != request.broker_id || is_above {
                 continue;
             }
             records.push(Record::PartitionChange(PartitionChange {

@@ -1,19 +1,20 @@
 //! Handles `ElectLeaders` requests: preferred leader elections, which restore the first replica as leader, and unclean
 //! elections for partitions without a leader.
 
-use chronik_protocol::types::BrokerId;
+use chronik_protocol::types::{BrokerId, PartitionKey};
 
 use super::EntryBuilder;
+use super::unclean_recovery::UncleanRecovery;
 use crate::entry::RECORD_OVERHEAD;
 use crate::error::ElectLeaderError;
 use crate::image::{Partition, Topic};
-use crate::record::{BrokerList, PartitionChange, Record};
+use crate::record::{PartitionChange, Record};
 use crate::request::{ElectLeaders, ElectedLeader};
 
 impl EntryBuilder<'_> {
     /// Runs the leader elections and returns one result per partition. Partitions whose changes do not fit into one
     /// metadata log entry fail with [`ElectLeaderError::TooMany`] and need another request.
-    pub(super) fn elect_leaders(&mut self, request: &ElectLeaders) -> Vec<ElectedLeader> {
+    pub(super) fn elect_leaders(&mut self, request: &ElectLeaders, recovery: &UncleanRecovery) -> Vec<ElectedLeader> {
         let (mut records, mut bytes, mut results) = (Vec::new(), 0, Vec::new());
         let all = self
             .image
@@ -24,22 +25,13 @@ impl EntryBuilder<'_> {
             Some(requested) => requested.contains(&(topic.id, index)),
         };
         for (topic, index, partition) in all.filter(|(topic, index, _)| is_requested(topic, *index)) {
+            let key = PartitionKey { topic_id: topic.id, index };
             let elected = match request.unclean {
-                true => self.unclean_leader(partition),
-                false => self.preferred_leader(partition),
+                true if partition.leader >= 0 => Err(ElectLeaderError::NotNeeded),
+                true => recovery.elect_on_request(self, key, partition).ok_or(ElectLeaderError::NotAvailable),
+                false => self.preferred_leader(partition).map(|leader| (leader, leader_change(key, partition, leader))),
             };
-            let result = elected.and_then(|leader| {
-                let record = Record::PartitionChange(PartitionChange {
-                    topic_id: topic.id.into(),
-                    partition: index,
-                    // An uncleanly elected leader may be missing records, so it becomes the only ISR member.
-                    isr: request.unclean.then_some(BrokerList { ids: vec![leader] }),
-                    elr: request.unclean.then_some(BrokerList { ids: Vec::new() }),
-                    leader: Some(leader),
-                    leader_epoch: Some(partition.leader_epoch.saturating_add(1)),
-                    partition_epoch: Some(partition.partition_epoch + 1),
-                    ..PartitionChange::default()
-                });
+            let result = elected.and_then(|(leader, record)| {
                 bytes += record.encoded_len() + RECORD_OVERHEAD;
                 if bytes > self.limits.max_entry_bytes {
                     return Err(ElectLeaderError::TooMany);
@@ -64,18 +56,19 @@ impl EntryBuilder<'_> {
         }
     }
 
-    fn unclean_leader(&self, partition: &Partition) -> Result<BrokerId, ElectLeaderError> {
-        if partition.leader >= 0 {
-            return Err(ElectLeaderError::NotNeeded);
-        }
-        // An ELR member that has just been unfenced is the best choice. Replicas that a reassignment is adding come
-        // last, because they may be nearly empty.
-        let live = partition.replicas().iter().copied().filter(|id| self.is_serving(*id));
-        let leader = live.min_by_key(|id| (!partition.is_in_isr_or_elr(*id), partition.adding().contains(id)));
-        leader.ok_or(ElectLeaderError::NotAvailable)
-    }
-
     pub(super) fn is_serving(&self, broker: BrokerId) -> bool {
         self.image.broker(broker).is_some_and(|broker| !broker.fenced)
     }
+}
+
+/// Returns the record that moves a partition's leadership to another ISR member.
+fn leader_change(key: PartitionKey, partition: &Partition, leader: BrokerId) -> Record {
+    Record::PartitionChange(PartitionChange {
+        topic_id: key.topic_id.into(),
+        partition: key.index,
+        leader: Some(leader),
+        leader_epoch: Some(partition.leader_epoch.saturating_add(1)),
+        partition_epoch: Some(partition.partition_epoch + 1),
+        ..PartitionChange::default()
+    })
 }

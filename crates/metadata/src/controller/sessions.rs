@@ -11,12 +11,6 @@ use crate::error::HeartbeatError;
 use crate::image::{Broker, Fingerprint, Image};
 use crate::request::{BrokerHeartbeat, DiskState, HeartbeatResponse, SyncLatency};
 
-/// Returns whether a broker runs in the process of the active controller. That broker is alive whenever the controller
-/// is, so its session never expires and it can serve as soon as it registers.
-pub(super) fn is_local_broker(image: &Image, broker_id: BrokerId) -> bool {
-    image.controller() == Some(broker_id)
-}
-
 /// The maximum interval between the controller's timer ticks while any broker session could expire.
 const SESSION_CHECK_INTERVAL_MS: u64 = 100;
 /// The delay between moving leadership off a stopping broker and fencing it, during which clients still see the broker
@@ -83,6 +77,8 @@ pub(super) struct BrokerSessions {
     /// The monotonic time of the last tick.
     last_tick_ms: Option<u64>,
     by_broker: BTreeMap<BrokerId, BrokerSession>,
+    /// The random ID of the controller's process, or `None` before the controller is activated.
+    pub local_incarnation_id: Option<uuid::Uuid>,
     /// The brokers that the Raft leader currently cannot reach.
     pub unreachable: BTreeSet<BrokerId>,
     /// Hashes of the metadata image that brokers recently reported, by offset and broker. They are compared to detect
@@ -102,15 +98,45 @@ pub(super) struct BrokerTransitions {
     pub handing_over: Vec<BrokerId>,
 }
 
+/// What an election needs to know about a broker's session.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct BrokerStatus {
+    /// Whether a process of the node is running, even if the broker is still recovering its logs.
+    pub is_running: bool,
+    /// Whether the broker is unfenced and known to be alive.
+    pub can_lead: bool,
+}
+
 impl BrokerSessions {
     pub fn new(timeout_ms: u64) -> Self {
         BrokerSessions {
             timeout_ms,
             last_tick_ms: None,
             by_broker: BTreeMap::new(),
+            local_incarnation_id: None,
             unreachable: BTreeSet::new(),
             fingerprints: BTreeMap::new(),
         }
+    }
+
+    /// Returns whether a registered broker runs in the process of the active controller. That broker is alive whenever
+    /// the controller is, so its session never expires. A registration of the node's previous process does not count,
+    /// because it must be fenced to leave its ISRs, unless there is no other broker.
+    fn is_local(&self, image: &Image, broker_id: BrokerId) -> bool {
+        let is_current = |broker: &Broker| self.local_incarnation_id.is_none_or(|id| id == broker.incarnation_id);
+        image.controller() == Some(broker_id)
+            && (image.broker(broker_id).is_some_and(is_current) || image.brokers().nth(1).is_none())
+    }
+
+    /// Returns the status of every registered broker.
+    pub fn statuses(&self, image: &Image) -> BTreeMap<BrokerId, BrokerStatus> {
+        let status = |broker: &Broker| {
+            // Raft shows whether a quorum member is running. Any other broker counts as running until it is fenced.
+            let is_member = image.quorum().any(|member| member.node_id == broker.id);
+            let is_running = (is_member || !broker.fenced) && !self.unreachable.contains(&broker.id);
+            (broker.id, BrokerStatus { is_running, can_lead: !broker.fenced && self.is_alive(image, broker.id) })
+        };
+        image.brokers().map(status).collect()
     }
 
     /// Records a heartbeat and builds the response from the `committed` image.
@@ -213,7 +239,7 @@ impl BrokerSessions {
 
     /// Returns whether a broker is known to be alive: it runs in the controller's process, or it has sent a heartbeat
     /// with its current epoch and is neither unreachable nor known to have exited.
-    pub fn is_alive(&self, image: &Image, broker_id: BrokerId) -> bool {
+    fn is_alive(&self, image: &Image, broker_id: BrokerId) -> bool {
         let is_current = |heartbeat: &BrokerHeartbeat| {
             image.broker(broker_id).is_some_and(|broker| broker.epoch == heartbeat.broker_epoch)
         };
@@ -221,7 +247,7 @@ impl BrokerSessions {
         let has_heartbeat = self.last_heartbeat(broker_id).is_some_and(is_current)
             && !has_exited
             && !self.unreachable.contains(&broker_id);
-        is_local_broker(image, broker_id) || has_heartbeat
+        self.is_local(image, broker_id) || has_heartbeat
     }
 
     /// Returns whether all unfenced brokers other than the controller's own have applied the metadata up to `offset`.
@@ -232,7 +258,7 @@ impl BrokerSessions {
             heartbeat
                 .is_some_and(|heartbeat| heartbeat.broker_epoch == broker.epoch && heartbeat.metadata_offset >= offset)
         };
-        committed.brokers().filter(|broker| !broker.fenced && !is_local_broker(committed, broker.id)).all(has_applied)
+        committed.brokers().filter(|broker| !broker.fenced && !self.is_local(committed, broker.id)).all(has_applied)
     }
 
     /// Returns the milliseconds since a broker's last heartbeat. Returns `None` if the broker requested fencing or
@@ -265,6 +291,7 @@ impl BrokerSessions {
         let has_successors = image.brokers().any(|broker| !broker.fenced && is_staying(broker.id));
         let [low, full] = [DiskState::Low, DiskState::Full].map(|state| self.brokers_with_disk_state(image, state));
         for broker in image.brokers() {
+            let is_local = self.is_local(image, broker.id);
             let session = self.by_broker.entry(broker.id);
             let session = session.or_insert(BrokerSession::new(now_ms));
             if was_stalled && !broker.fenced {
@@ -276,7 +303,7 @@ impl BrokerSessions {
             let heartbeat = session.last_heartbeat.as_ref().filter(|heartbeat| heartbeat.broker_epoch == broker.epoch);
             let is_expired = now_ms.saturating_sub(session.last_contact_ms) >= self.timeout_ms;
             let is_down = self.unreachable.contains(&broker.id) || session.has_exited;
-            let is_offline = (is_expired || is_down) && !is_local_broker(image, broker.id);
+            let is_offline = (is_expired || is_down) && !is_local;
             let needs_fencing = heartbeat.is_some_and(|heartbeat| heartbeat.want_fence || heartbeat.want_shut_down)
                 || full.contains(&broker.id);
             let is_in_handover =
@@ -328,7 +355,7 @@ impl BrokerSessions {
 
     /// Returns the time by which the next tick is due, or `None` if no session can expire.
     pub fn next_ms(&self, now_ms: u64, image: &Image) -> Option<u64> {
-        let at_risk = image.brokers().filter(|broker| !broker.fenced && !is_local_broker(image, broker.id));
+        let at_risk = image.brokers().filter(|broker| !broker.fenced && !self.is_local(image, broker.id));
         let deadlines =
             at_risk.filter_map(|broker| Some(self.by_broker.get(&broker.id)?.last_contact_ms + self.timeout_ms));
         // The controller's timer ticks must be frequent enough to quickly detect both its own stalls and an unreachable

@@ -199,6 +199,18 @@ impl Simulation {
         if response.is_ok_and(|response| response.should_shut_down) {
             assert_eq!(self.committed.load(broker_id).leaders, 0, "a broker that may shut down still leads partitions");
         }
+        self.report_logs_from(broker_id);
+    }
+
+    /// Reports a broker's logs and runs the controller's timers. A replica outside the ELR has more records of a later
+    /// epoch, which must not get it elected.
+    fn report_logs_from(&mut self, broker_id: i32) {
+        let log = |partition: &Partition| match partition.elr().contains(&broker_id) {
+            true => LogSummary { last_epoch: 0, end_offset: 5, ..TRUSTED_LOG },
+            false => LogSummary { last_epoch: 1, end_offset: 9, ..TRUSTED_LOG },
+        };
+        let request = log_reports(self.controller.pending_image(), broker_id, log);
+        self.submit(request);
         self.tick();
     }
 
@@ -380,6 +392,7 @@ impl Simulation {
                 if self.controller.pending_image().broker(id).is_some_and(|broker| broker.incarnation_id.as_u128() != 9)
                 {
                     self.submit(Request::RegisterBroker(register(id, 9, None)));
+                    self.report_logs_from(id);
                     continue;
                 }
                 self.committed = self.controller.pending_image().clone();

@@ -576,8 +576,6 @@ fn only_the_leader_can_bump_leader_epochs() {
             broker_epoch: None,
             partitions: partitions.clone(),
             above_epoch: -1,
-            has_crashed: false,
-            was_flushed: false,
         })
     };
     assert_eq!(controller.handle(5, raise(leader + 1)).response, Response::RaiseLeaderEpochs(Ok(0)));

@@ -24,6 +24,7 @@ fn leader_after(controller: &mut Controller, seconds: std::ops::RangeInclusive<u
     for second in seconds {
         for id in 1..=3 {
             send_heartbeat(controller, second * 1_000, heartbeat(id)).expect("the broker is registered");
+            report_logs(controller, second * 1_000, id, TRUSTED_LOG);
         }
     }
     controller.pending_image().topic("t").expect("the topic exists").partitions()[0].leader

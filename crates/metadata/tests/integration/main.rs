@@ -20,3 +20,4 @@ mod replacements;
 mod scram;
 mod sessions;
 mod snapshots;
+mod unclean_recovery;

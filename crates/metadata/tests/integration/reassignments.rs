@@ -138,7 +138,7 @@ fn only_complete_replica_cannot_be_dropped() {
 }
 
 /// In an unclean election, a replica that a reassignment is still adding may be nearly empty. It is therefore the last
-/// choice for leader, even if it is first in the replica list.
+/// choice among replicas with equal logs, even if it is first in the replica list.
 #[test]
 fn unclean_election_picks_adding_replicas_last() {
     let mut controller = cluster_with_replicas(&[1, 2]);
@@ -148,6 +148,7 @@ fn unclean_election_picks_adding_replicas_last() {
     send_heartbeat(&mut controller, 5, unready).expect("the broker is registered");
     assert_eq!(assignment(&controller), (&[3, 1, 2][..], &[3][..], &[2][..], -1));
     let elect = |controller: &mut Controller| {
+        [2, 3].into_iter().for_each(|id| report_logs(controller, 7, id, TRUSTED_LOG));
         controller.handle(6, Request::ElectLeaders(ElectLeaders { unclean: true, partitions: None }));
         partition(controller).leader
     };

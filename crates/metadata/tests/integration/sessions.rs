@@ -104,22 +104,6 @@ fn controllers_local_broker_cannot_be_replaced() {
     let mut controller = cluster();
     assert_eq!(register_as(&mut controller, 1, 99), Err(101));
     assert_eq!(register_as(&mut controller, 1, 1), Ok(()), "the same process can register again");
-    // After a restart, the node first becomes the active controller. The broker in the same process can then register
-    // without waiting for its old session to expire.
-    let mut controller = Controller::new(1, 2, controller.pending_image().clone(), ControllerConfig::default());
-    let incarnation_id = uuid::Uuid::from_u128(99);
-    controller.handle(
-        1,
-        Request::Activate(Activate {
-            node_id: 1,
-            cluster_id: "cluster".to_owned(),
-            incarnation_id,
-            ..Activate::default()
-        }),
-    );
-    assert_eq!(register_as(&mut controller, 1, 99), Ok(()));
-    assert!(!is_fenced(&controller, 1));
-    assert_eq!(register_as(&mut controller, 1, 1), Err(101));
 }
 
 #[test]
@@ -159,6 +143,7 @@ fn unreachable_broker_stays_in_isr_until_peers_are_known_alive() {
     assert_eq!((both(&controller).isr(), both(&controller).elr()), (&[][..], &[2, 3][..]));
     controller.set_unreachable_brokers([].into());
     send_heartbeat(&mut controller, SESSION_MS + 100, heartbeat(3)).expect("the broker is registered");
+    report_logs(&mut controller, SESSION_MS + 100, 3, TRUSTED_LOG);
     assert_eq!(both(&controller).leader, 3);
     // Broker 2, the other ISR member, is now known to be alive, so the unreachable broker 3 is removed from the ISR
     // immediately.
@@ -256,12 +241,14 @@ fn only_isr_and_elr_members_are_elected() {
     send_heartbeat(&mut controller, 0, unready(1)).expect("the broker is registered");
     assert_eq!(state(&controller), (-1, vec![], vec![3, 1]));
     send_heartbeat(&mut controller, 0, heartbeat(2)).expect("the broker is registered");
+    report_logs(&mut controller, 0, 2, TRUSTED_LOG);
     assert_eq!(
         state(&controller),
         (-1, vec![], vec![3, 1]),
         "broker 2 may lack records that brokers 3 and 1 acknowledged"
     );
     send_heartbeat(&mut controller, 0, heartbeat(3)).expect("the broker is registered");
+    report_logs(&mut controller, 0, 3, TRUSTED_LOG);
     assert_eq!(state(&controller), (3, vec![3], vec![1]));
 
     // With `min.insync.replicas=1`, broker 3 can acknowledge records that broker 1 lacks, so the ELR is cleared.
@@ -270,130 +257,8 @@ fn only_isr_and_elr_members_are_elected() {
     set_min_isr(&mut controller, ConfigResource::Topic("t".to_owned()), "2");
     send_heartbeat(&mut controller, 0, unready(3)).expect("the broker is registered");
     send_heartbeat(&mut controller, 0, heartbeat(1)).expect("the broker is registered");
+    report_logs(&mut controller, 0, 1, TRUSTED_LOG);
     assert_eq!(state(&controller), (-1, vec![], vec![3]));
-}
-
-/// A crashed broker leaves the ELR, because it may have lost records that were acknowledged but not flushed. The last
-/// ELR member stays eligible even if it crashed.
-#[test]
-fn crashed_broker_leaves_elr_unless_it_is_the_last_member() {
-    let mut controller = cluster();
-    set_min_isr(&mut controller, ConfigResource::Topic("t".to_owned()), "2");
-    for id in [2, 3, 1] {
-        let unready = move |image: &Image| BrokerHeartbeat { want_fence: true, ..heartbeat(id)(image) };
-        send_heartbeat(&mut controller, 0, unready).expect("the broker is registered");
-    }
-    let topic_id = controller.pending_image().topic("t").expect("the topic exists").id;
-    let mut crashed = |broker_id| {
-        let broker_epoch = Some(epoch(&controller, broker_id));
-        let partitions = vec![(topic_id, 0)];
-        let request = RaiseLeaderEpochs {
-            broker_id,
-            broker_epoch,
-            partitions,
-            above_epoch: -1,
-            has_crashed: true,
-            was_flushed: false,
-        };
-        controller.handle(0, Request::RaiseLeaderEpochs(request));
-        partition(controller.pending_image()).elr().to_vec()
-    };
-    assert_eq!(crashed(3), [1]);
-    assert_eq!(crashed(1), [1], "the last ELR member stays eligible");
-    send_heartbeat(&mut controller, 0, heartbeat(3)).expect("the broker is registered");
-    assert_eq!(partition(controller.pending_image()).leader, -1);
-    send_heartbeat(&mut controller, 0, heartbeat(1)).expect("the broker is registered");
-    assert_eq!(partition(controller.pending_image()).leader, 1);
-}
-
-/// A broker that shares a process with the controller is not fenced when that process crashes and restarts. Instead,
-/// the broker reports its own crash. The controller must then remove it from the ISRs that it shares with another
-/// broker. It stays the leader where it is the only replica.
-#[test]
-fn crashed_local_broker_is_removed_from_shared_isrs() {
-    let mut controller = with_brokers(1, 2, false);
-    set_min_isr(&mut controller, ConfigResource::Broker(None), "2");
-    let assignments = vec![(0, vec![1, 2]), (1, vec![2, 1])];
-    let topic_id = create_topic(&mut controller, NewTopic { assignments, ..new_topic("t", -1, -1) }).topic_id;
-    let single =
-        create_topic(&mut controller, NewTopic { assignments: vec![(0, vec![1])], ..new_topic("alone", -1, -1) })
-            .topic_id;
-    let partitions = vec![(topic_id, 0), (topic_id, 1), (single, 0)];
-    let broker_epoch = Some(epoch(&controller, 1));
-    let request = RaiseLeaderEpochs {
-        broker_id: 1,
-        broker_epoch,
-        partitions,
-        above_epoch: -1,
-        has_crashed: true,
-        was_flushed: false,
-    };
-    controller.handle(0, Request::RaiseLeaderEpochs(request));
-    let state = |topic_id, index| {
-        let current = controller.pending_image().partition(topic_id, index).expect("the topic exists");
-        (current.leader, current.leader_epoch, current.isr().to_vec(), current.elr().to_vec())
-    };
-    assert_eq!(state(topic_id, 0), (2, 1, vec![2], vec![]));
-    assert_eq!(state(topic_id, 1), (2, 0, vec![2], vec![]));
-    assert_eq!(state(single, 0), (1, 1, vec![1], vec![]), "the only replica stays the leader");
-}
-
-/// Returns a controller whose own process, which also runs broker 1, has crashed and restarted. Broker 1 was never
-/// fenced and still leads `t-0`, with brokers 2 and 3 in the ISR.
-fn restarted_after_crash() -> Controller {
-    let mut before = with_brokers(1, 3, false);
-    create_topic(&mut before, NewTopic { assignments: vec![(0, vec![1, 2, 3])], ..new_topic("t", -1, -1) });
-    let mut controller = Controller::new(1, 2, before.pending_image().clone(), ControllerConfig::default());
-    let incarnation_id = uuid::Uuid::from_u128(7);
-    let activate = Activate { node_id: 1, cluster_id: "cluster".to_owned(), incarnation_id, ..Activate::default() };
-    controller.handle(1, Request::Activate(activate));
-    controller.handle(1, Request::RegisterBroker(register(1, 7, None)));
-    run_ticks(&mut controller, 0);
-    assert_eq!((partition(controller.pending_image()).leader, is_fenced(&controller, 1)), (1, false));
-    controller
-}
-
-/// Notifies the controller that broker 1 crashed, and that its replica had fsynced every acknowledged record
-/// (`flush.mode=sync`). Returns the resulting leader, ISR and ELR.
-fn report_crash(controller: &mut Controller) -> (i32, Vec<i32>, Vec<i32>) {
-    let request = RaiseLeaderEpochs {
-        broker_id: 1,
-        broker_epoch: Some(epoch(controller, 1)),
-        partitions: vec![(controller.pending_image().topic("t").expect("the topic exists").id, 0)],
-        above_epoch: -1,
-        has_crashed: true,
-        was_flushed: true,
-    };
-    controller.handle(0, Request::RaiseLeaderEpochs(request));
-    let current = partition(controller.pending_image());
-    (current.leader, current.isr().to_vec(), current.elr().to_vec())
-}
-
-/// A leader that crashed has truncated any corrupt tail of its log, so it must hand over leadership. Otherwise its
-/// followers would truncate those records too.
-#[test]
-fn crashed_leader_yields_to_a_live_isr_member() {
-    let mut controller = restarted_after_crash();
-    assert_eq!(report_crash(&mut controller), (1, vec![1, 2, 3], vec![]), "the other ISR members may have crashed too");
-    send_heartbeat(&mut controller, 100, heartbeat(3)).expect("the broker is registered");
-    assert_eq!(report_crash(&mut controller), (2, vec![2, 3], vec![]));
-    assert_eq!(partition(controller.pending_image()).leader_epoch, 1);
-}
-
-#[test]
-fn crashed_broker_joins_elr_if_isr_is_below_the_minimum() {
-    let mut controller = restarted_after_crash();
-    set_min_isr(&mut controller, ConfigResource::Topic("t".to_owned()), "3");
-    send_heartbeat(&mut controller, 100, heartbeat(2)).expect("the broker is registered");
-    assert_eq!(report_crash(&mut controller), (2, vec![2, 3], vec![1]));
-}
-
-#[test]
-fn only_survivor_of_a_power_loss_stays_leader() {
-    let mut controller = restarted_after_crash();
-    advance_time(&mut controller, 0, SESSION_MS, &[]);
-    assert!(is_fenced(&controller, 2) && is_fenced(&controller, 3));
-    assert_eq!(report_crash(&mut controller), (1, vec![1], vec![]));
 }
 
 #[test]

@@ -1,14 +1,20 @@
 //! Logs and counts the controller's decisions to fence and unfence brokers, to move replicas off offline brokers, and
-//! to elect leaders uncleanly.
+//! to elect leaders for partitions with an empty ISR.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use chronik_metadata::request::ElectedLeader;
+use chronik_metadata::controller::{Election, ElectionKind};
+use chronik_metadata::request::{ElectedLeader, LogSummary};
 use chronik_metadata::{Image, Record};
 use chronik_protocol::types::BrokerId;
 
 use crate::metrics::QuorumMetrics;
+
+/// The number of clean elections of each kind in one metadata entry that are logged individually. A restart of the
+/// cluster elects a leader for every partition.
+const MAX_LOGGED_ELECTIONS: usize = 5;
+const UNCLEAN_ELECTION: &str = "unclean leader election: the new leader may be missing acknowledged records";
 
 /// Logs and counts the broker state changes, such as fencing, that the controller's periodic checks wrote to `records`.
 /// `image` is the committed metadata before those records. For a broker that was fenced for missing heartbeats,
@@ -59,18 +65,58 @@ pub(crate) fn report_changes(
     }
 }
 
-/// Logs and counts successful unclean elections. The number of lost records becomes known only when a replica that had
-/// them comes back online.
+/// Logs the elections that compared the logs of replicas, and counts the unclean ones.
+pub(crate) fn report_elections(elections: &[Election], image: &Image, metrics: &QuorumMetrics) {
+    let mut counts = BTreeMap::<ElectionKind, usize>::new();
+    for Election { key, leader, kind, logs } in elections {
+        let count = counts.entry(*kind).or_default();
+        *count += 1;
+        if kind.is_unclean() {
+            metrics.unclean_elections.fetch_add(1, Ordering::Relaxed);
+        } else if *count > MAX_LOGGED_ELECTIONS {
+            continue;
+        }
+        let (topic, partition) = (image.topic_by_id(key.topic_id).map_or("", |topic| topic.name()), key.index);
+        let describe = |(id, LogSummary { trust, last_epoch, end_offset }): &(BrokerId, LogSummary)| {
+            format!("broker {id}: {trust:?}, last epoch {last_epoch}, end offset {end_offset}")
+        };
+        let logs = logs.iter().map(describe).collect::<Vec<_>>().join("; ");
+        match kind {
+            ElectionKind::Verified => {
+                tracing::info!(topic, partition, leader, logs, "the ISR was empty; elected the most complete replica")
+            }
+            ElectionKind::Unverified => tracing::warn!(
+                topic,
+                partition,
+                leader,
+                logs,
+                "elected a replica that crashed, without waiting any longer for the other eligible replicas; if its \
+                 log lost records in the crash, the other replicas will truncate them too"
+            ),
+            ElectionKind::Incomplete => tracing::error!(
+                topic,
+                partition,
+                leader,
+                logs,
+                "every eligible replica has lost records; elected the most complete replica, which may be missing \
+                 acknowledged records"
+            ),
+            ElectionKind::Unclean => tracing::warn!(topic, partition, leader, logs, "{UNCLEAN_ELECTION}"),
+        }
+    }
+    for (kind, count) in counts.into_iter().filter(|(kind, count)| !kind.is_unclean() && *count > MAX_LOGGED_ELECTIONS)
+    {
+        tracing::info!(?kind, partitions = count - MAX_LOGGED_ELECTIONS, "elected more leaders in the same way");
+    }
+}
+
+/// Logs and counts the unclean elections that an operator requested. The number of lost records becomes known only when
+/// a replica that had them comes back online.
 pub(crate) fn report_unclean_elections(elections: &[ElectedLeader], image: &Image, metrics: &QuorumMetrics) {
     for ElectedLeader { topic_id, partition, result } in elections {
         if let (Ok(leader), Some(topic)) = (result, image.topic_by_id(*topic_id)) {
             metrics.unclean_elections.fetch_add(1, Ordering::Relaxed);
-            tracing::warn!(
-                topic = topic.name(),
-                partition,
-                leader,
-                "unclean leader election: the new leader may be missing acknowledged records"
-            );
+            tracing::warn!(topic = topic.name(), partition, leader, "{UNCLEAN_ELECTION}");
         }
     }
 }

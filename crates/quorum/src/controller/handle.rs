@@ -18,8 +18,8 @@ use chronik_metadata::request::{
     BrokerHeartbeat, ChangeDelegationToken, ChangeLogStart, CommitOffsets, CreateAcls, CreateDelegationToken,
     CreatePartitions, CreatePartitionsResult, CreateTopicResult, CreateTopics, DeleteAcls, DeleteOffsets,
     DeleteTopicResult, DeleteTopics, ElectLeaders, ElectedLeader, HeartbeatResponse, JoinQuorum, JoinedQuorum,
-    ProducerIdBlock, RaiseLeaderEpochs, RegisterBroker, RegisteredBroker, RemoveGroups, Request, Response, SetConfigs,
-    SetConfigsResult, StoreConsumerGroup, StoreGroup, UnregisterBroker, UpdateFeatures,
+    ProducerIdBlock, RaiseLeaderEpochs, RegisterBroker, RegisteredBroker, RemoveGroups, ReportLogs, Request, Response,
+    SetConfigs, SetConfigsResult, StoreConsumerGroup, StoreGroup, UnregisterBroker, UpdateFeatures,
 };
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
@@ -406,6 +406,8 @@ typed! {
     change_log_start(ChangeLogStart) -> Result<Offset, ChangeLogStartError>;
     /// Bumps partition leader epochs after a crash; see [`RaiseLeaderEpochs`].
     raise_leader_epochs(RaiseLeaderEpochs) -> Result<u32, LimitError>;
+    /// Describes partition logs for leader elections; see [`ReportLogs`].
+    report_logs(ReportLogs) -> Result<(), LimitError>;
     /// Persists a generation of a classic group; see [`StoreGroup`].
     store_group(StoreGroup) -> Result<(), GroupError>;
     /// Persists changes to a consumer group (KIP-848); see [`StoreConsumerGroup`].

@@ -199,8 +199,8 @@ impl ActiveController {
         let members = image.quorum().filter(|member| unresponsive.contains(&member.member_id));
         self.controller.set_unreachable_brokers(members.map(|member| member.node_id).collect());
         self.controller.set_wall_clock(self.env.clock.wall_ms());
-        let TickResult { records, next_ms, unclean_elections } = self.controller.tick(now_ms);
-        brokers::report_unclean_elections(&unclean_elections, self.controller.pending_image(), self.log.metrics());
+        let TickResult { records, next_ms, elections } = self.controller.tick(now_ms);
+        brokers::report_elections(&elections, self.controller.pending_image(), self.log.metrics());
         let silence_ms = |broker| self.controller.silence_ms(broker, now_ms);
         brokers::report_changes(&records, &image, silence_ms, self.log.metrics());
         self.has_tick_entry = !records.is_empty();

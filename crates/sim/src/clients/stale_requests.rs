@@ -110,8 +110,6 @@ fn requests((incarnation, since): &Incarnation, image: &Image) -> Vec<Request> {
             broker_epoch,
             partitions,
             above_epoch: -1,
-            has_crashed: false,
-            was_flushed: false,
         }));
     }
     let mut groups = image.groups().map(|(group_id, _)| group_id);

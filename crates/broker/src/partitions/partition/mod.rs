@@ -12,6 +12,7 @@ mod repair;
 mod replication;
 mod retention;
 mod role;
+mod summary;
 mod sync;
 #[cfg(test)]
 mod tests;

@@ -72,7 +72,8 @@ fn create_partition(nodes: &Nodes) -> (i32, i32) {
 /// `min.insync.replicas` comes from the nodes' static configuration.
 #[test]
 fn below_min_isr_acks_all_fails_and_elr_can_lead() {
-    let mut nodes = Nodes::start(3, &["min.insync.replicas=2", "broker.heartbeat.interval.ms=300"]);
+    let settings = &["min.insync.replicas=2", "broker.heartbeat.interval.ms=300", "unclean.recovery.timeout.ms=1000"];
+    let mut nodes = Nodes::start(3, settings);
     let (leader, follower) = create_partition(&nodes);
     let (_, error) = run(&nodes, 1, &["config", "set", "--broker", "1", "min.insync.replicas=1"], "");
     assert!(error.contains("not for one broker"), "{error}");
@@ -84,7 +85,8 @@ fn below_min_isr_acks_all_fails_and_elr_can_lead() {
     assert_eq!(produce(&nodes, leader, "refused", -1, 60_000), NOT_ENOUGH_REPLICAS);
     assert_eq!(produce(&nodes, leader, "alone", 1, 60_000), NONE);
 
-    // The follower is in the ELR and has every record acknowledged with `acks=all`, so it becomes the leader.
+    // The follower is in the ELR and has every record acknowledged with `acks=all`, so it becomes the leader once
+    // the controller has stopped waiting to compare its log with the old leader's.
     nodes.kill(follower);
     nodes.kill(leader);
     nodes.start_one(follower);

@@ -485,8 +485,8 @@ fn data_lost_by_crashed_leader_is_not_truncated_on_followers() {
     topic.await_identical_replicas(&nodes, &expected);
 }
 
-/// The last ISR member becomes the leader even if it has lost its first segment. The follower must not delete its own
-/// copy of those records.
+/// The last ISR member has lost its first segment, but it alone has the newest record, so it becomes the leader. The
+/// follower must not delete its own copy of the lost records.
 #[test]
 fn leader_missing_first_segment_does_not_delete_follower_data() {
     let mut nodes = Nodes::start(3, FAST_RETENTION);
@@ -500,6 +500,9 @@ fn leader_missing_first_segment_does_not_delete_follower_data() {
 
     nodes.kill(follower);
     topic.assert_stable(&nodes, 1, follower, &expected);
+    let request = produce_one(10, Topic::named(topic.name), 0, &Batch::one(b"newest").encode());
+    let response = call(nodes.address(leader), PRODUCE, 10, &request).expect("Produce should get a response");
+    assert_eq!(responses::produce(10, &response).expect("response should parse").remove(0).error, NONE);
     nodes.kill(leader);
     fs::remove_file(&topic.segments(&nodes, leader)[0]).expect("path should be removable");
     nodes.start_one(leader);

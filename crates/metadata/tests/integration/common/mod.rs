@@ -7,7 +7,7 @@ use chronik_metadata::record::{
     OwnedPartitions, TopicPartitions,
 };
 use chronik_metadata::request::*;
-use chronik_metadata::{Image, Record};
+use chronik_metadata::{Image, Partition, Record};
 pub use chronik_protocol::rng::Rng;
 use uuid::Uuid;
 
@@ -79,6 +79,33 @@ pub fn run_ticks(controller: &mut Controller, now_ms: u64) -> (Vec<Vec<Record>>,
         }
         entries.push(records);
     }
+}
+
+/// The log of a replica that has no records and has not lost any.
+pub const TRUSTED_LOG: LogSummary = LogSummary { trust: LogTrust::Trusted, last_epoch: -1, end_offset: 0 };
+
+/// Returns the request in which a broker describes its replica of each leaderless partition with `log`.
+pub fn log_reports(image: &Image, broker_id: i32, log: impl Fn(&Partition) -> LogSummary) -> Request {
+    let mut reports = Vec::new();
+    for topic in image.topics() {
+        for (partition, state) in (0..).zip(topic.partitions()).filter(|(_, state)| state.leader < 0) {
+            reports.push(LogReport {
+                topic_id: topic.id,
+                partition,
+                leader_epoch: state.leader_epoch,
+                log: log(state),
+            });
+        }
+    }
+    let broker_epoch = image.broker(broker_id).map_or(-1, |broker| broker.epoch);
+    Request::ReportLogs(ReportLogs { broker_id, broker_epoch, reports })
+}
+
+/// Reports `log` for a broker's replicas of all leaderless partitions, and runs the elections that this allows.
+pub fn report_logs(controller: &mut Controller, now_ms: u64, broker_id: i32, log: LogSummary) {
+    let request = log_reports(controller.pending_image(), broker_id, |_| log);
+    controller.handle(1, request);
+    run_ticks(controller, now_ms);
 }
 
 pub fn register(broker_id: i32, incarnation: u128, rack: Option<String>) -> RegisterBroker {

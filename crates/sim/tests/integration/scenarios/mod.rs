@@ -11,6 +11,7 @@ mod cluster;
 mod consumer_groups;
 mod disk_failures;
 mod duplicate_entries;
+mod elections;
 mod full_disk;
 mod gray_failures;
 mod group_limits;

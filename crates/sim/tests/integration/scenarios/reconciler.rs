@@ -32,14 +32,8 @@ async fn delete_all(client: &mut Client, topics: &[String]) {
 /// Raises the leader epoch of an open partition, and waits until the partition has applied it.
 async fn change_leader_epoch(threaded: &Threaded, client: &mut Client, topic: &str) {
     let topic_id = threaded.broker.image().topic(topic).expect("the topic should exist").id;
-    let request = RaiseLeaderEpochs {
-        broker_id: 1,
-        broker_epoch: None,
-        partitions: vec![(topic_id, 0)],
-        above_epoch: 6,
-        has_crashed: false,
-        was_flushed: false,
-    };
+    let request =
+        RaiseLeaderEpochs { broker_id: 1, broker_epoch: None, partitions: vec![(topic_id, 0)], above_epoch: 6 };
     threaded.broker.controller().raise_leader_epochs(request).await.unwrap().unwrap();
     let applied = async {
         while client.end_of_epoch(topic, 7).await.0 != 7 {

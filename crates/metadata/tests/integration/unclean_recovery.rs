@@ -1,0 +1,177 @@
+//! Tests elections that compare the logs of replicas, and the removal of restarted and incomplete replicas from the
+//! ISR.
+
+use chronik_metadata::Record;
+use chronik_metadata::controller::{Controller, ControllerConfig, ElectionKind};
+use chronik_metadata::request::*;
+
+use crate::common::*;
+
+const SESSION_MS: u64 = 9_000;
+const RECOVERY_TIMEOUT_MS: u64 = 30_000;
+/// The incarnation ID of every broker process after a restart.
+const RESTARTED: u128 = 7;
+
+/// Returns a controller with brokers `1..=brokers`, which all have a replica of `t-0`. Broker 1 is the leader and runs
+/// in the controller's process.
+fn cluster(brokers: i32) -> Controller {
+    let mut controller = with_brokers(1, brokers, false);
+    controller.handle(1, set_configs(ConfigResource::Broker(None), &[("min.insync.replicas", Some("2"))]));
+    let assignments = vec![(0, (1..=brokers).collect())];
+    create_topic(&mut controller, NewTopic { assignments, ..new_topic("t", -1, -1) });
+    controller
+}
+
+/// Returns the leader, ISR and ELR of `t-0`.
+fn state(controller: &Controller) -> (i32, Vec<i32>, Vec<i32>) {
+    let partition = &controller.pending_image().topic("t").expect("the topic exists").partitions()[0];
+    (partition.leader, partition.isr().to_vec(), partition.elr().to_vec())
+}
+
+/// Returns the controller of a new process on node 1, whose broker has not registered yet.
+fn restart_controller(before: &Controller) -> Controller {
+    let mut controller = Controller::new(1, 2, before.pending_image().clone(), ControllerConfig::default());
+    let incarnation_id = uuid::Uuid::from_u128(RESTARTED);
+    let activate = Activate { node_id: 1, cluster_id: "cluster".to_owned(), incarnation_id, ..Activate::default() };
+    controller.handle(1, Request::Activate(activate));
+    controller
+}
+
+fn try_register(controller: &mut Controller, id: i32, incarnation: u128) -> bool {
+    let response = controller.handle(1, Request::RegisterBroker(register(id, incarnation, None))).response;
+    matches!(response, Response::RegisterBroker(Ok(_)))
+}
+
+/// Runs the controller's timers every 500 ms while `brokers` send heartbeats.
+fn advance_time(controller: &mut Controller, from_ms: u64, to_ms: u64, brokers: &[i32]) {
+    for now_ms in (from_ms..=to_ms).step_by(500) {
+        for id in brokers {
+            send_heartbeat(controller, now_ms, heartbeat(*id)).expect("the broker is registered");
+        }
+        run_ticks(controller, now_ms);
+    }
+}
+
+/// Returns a cluster of three brokers at `SESSION_MS` after all have crashed and only `returned` have started again.
+fn after_power_loss(returned: &[i32]) -> Controller {
+    let mut controller = restart_controller(&cluster(3));
+    advance_time(&mut controller, 0, SESSION_MS, &[]);
+    assert_eq!(state(&controller), (-1, vec![], vec![1, 2, 3]), "all members leave the ISR together");
+    assert!(returned.iter().all(|id| try_register(&mut controller, *id, RESTARTED)));
+    advance_time(&mut controller, SESSION_MS, SESSION_MS, returned);
+    controller
+}
+
+fn crashed(end_offset: i64) -> LogSummary {
+    LogSummary { trust: LogTrust::Crashed, last_epoch: 0, end_offset }
+}
+
+/// Returns a broker's report for `t-0` in its current leader epoch, whether or not the partition has a leader.
+fn request(controller: &Controller, broker_id: i32, log: LogSummary) -> ReportLogs {
+    let image = controller.pending_image();
+    let topic = image.topic("t").expect("the topic exists");
+    let report = LogReport { topic_id: topic.id, partition: 0, leader_epoch: topic.partitions()[0].leader_epoch, log };
+    let broker_epoch = image.broker(broker_id).expect("the broker is registered").epoch;
+    ReportLogs { broker_id, broker_epoch, reports: vec![report] }
+}
+
+#[test]
+fn restarted_local_broker_leaves_the_isr_before_it_registers() {
+    let mut controller = restart_controller(&cluster(3));
+    assert!(!try_register(&mut controller, 1, RESTARTED));
+    advance_time(&mut controller, 0, SESSION_MS, &[2, 3]);
+    assert!(try_register(&mut controller, 1, RESTARTED));
+    assert_eq!(state(&controller), (2, vec![2, 3], vec![]));
+    assert!(controller.pending_image().broker(1).is_some_and(|broker| !broker.fenced));
+    assert!(!try_register(&mut controller, 1, 1), "the previous process cannot return");
+}
+
+#[test]
+fn restarted_standalone_broker_stays_the_leader() {
+    let mut controller = restart_controller(&cluster(1));
+    advance_time(&mut controller, 0, SESSION_MS, &[]);
+    assert!(try_register(&mut controller, 1, RESTARTED));
+    assert_eq!(state(&controller), (1, vec![1], vec![]));
+}
+
+#[test]
+fn truncated_replica_loses_the_election_after_a_power_loss() {
+    let mut controller = after_power_loss(&[1, 2, 3]);
+    for (id, end_offset) in [(1, 100), (3, 1_000)] {
+        report_logs(&mut controller, SESSION_MS, id, crashed(end_offset));
+        assert_eq!(state(&controller).0, -1, "broker 2 is running and has not reported");
+    }
+    controller.handle(1, Request::ReportLogs(request(&controller, 2, crashed(1_000))));
+    assert!(controller.has_pending_work());
+    let elections = controller.tick(SESSION_MS).elections;
+    assert_eq!((elections[0].kind, elections[0].logs.len()), (ElectionKind::Verified, 3));
+    assert_eq!(state(&controller), (2, vec![2], vec![1, 3]));
+}
+
+#[test]
+fn only_survivor_leads_after_a_timeout_that_excludes_controller_stalls() {
+    let mut controller = after_power_loss(&[1]);
+    report_logs(&mut controller, SESSION_MS, 1, crashed(100));
+    let resumed_ms = SESSION_MS + 2 * RECOVERY_TIMEOUT_MS;
+    let due_ms = resumed_ms + RECOVERY_TIMEOUT_MS - 1_000;
+    advance_time(&mut controller, resumed_ms, due_ms - 500, &[]);
+    assert_eq!((state(&controller).0, run_ticks(&mut controller, due_ms - 500).1), (-1, Some(due_ms)));
+    assert_eq!(controller.tick(due_ms).elections[0].kind, ElectionKind::Unverified);
+    assert_eq!(state(&controller), (1, vec![1], vec![2, 3]));
+}
+
+#[test]
+fn reports_from_an_earlier_process_or_leader_epoch_do_not_count() {
+    let mut controller = after_power_loss(&[1]);
+    report_logs(&mut controller, SESSION_MS, 2, crashed(100));
+    let stale_broker = request(&controller, 2, crashed(100));
+    assert!(try_register(&mut controller, 2, RESTARTED));
+    let mut stale_leader = request(&controller, 2, crashed(100));
+    stale_leader.reports[0].leader_epoch -= 1;
+    for stale in [stale_broker, stale_leader] {
+        controller.handle(1, Request::ReportLogs(stale));
+    }
+    report_logs(&mut controller, SESSION_MS, 1, crashed(100));
+    assert_eq!(state(&controller).0, -1);
+    report_logs(&mut controller, SESSION_MS, 2, crashed(100));
+    assert_eq!(state(&controller).0, 1);
+}
+
+#[test]
+fn log_with_an_epoch_that_no_leader_had_loses() {
+    let mut controller = after_power_loss(&[1, 2, 3]);
+    for (id, log) in [(1, LogSummary { last_epoch: 1, ..crashed(10) }), (2, crashed(100)), (3, crashed(100))] {
+        report_logs(&mut controller, SESSION_MS, id, log);
+    }
+    assert_eq!(state(&controller).0, 2);
+}
+
+#[test]
+fn incomplete_replicas_leave_the_isr_and_the_last_one_needs_an_election() {
+    let mut controller = cluster(3);
+    let incomplete = |end_offset| LogSummary { trust: LogTrust::Incomplete, ..crashed(end_offset) };
+    for (id, expected) in [(1, (2, vec![2, 3], vec![])), (3, (2, vec![2], vec![])), (2, (-1, vec![], vec![2]))] {
+        controller.handle(1, Request::ReportLogs(request(&controller, id, incomplete(0))));
+        assert_eq!(state(&controller), expected);
+    }
+    for (id, end_offset) in [(1, 5), (2, 7), (3, 9)] {
+        report_logs(&mut controller, 0, id, incomplete(end_offset));
+    }
+    assert_eq!(state(&controller), (3, vec![3], vec![]));
+}
+
+#[test]
+fn elections_for_many_partitions_are_split_into_bounded_entries() {
+    let mut controller = with_brokers(1, 2, false);
+    for number in 0..3 {
+        create_topic(&mut controller, new_topic(&format!("t{number}"), 10_000, 2));
+    }
+    let mut controller = restart_controller(&controller);
+    advance_time(&mut controller, 0, SESSION_MS, &[]);
+    assert!(try_register(&mut controller, 1, RESTARTED));
+    controller.handle(1, log_reports(controller.pending_image(), 1, |_| TRUSTED_LOG));
+    let (entries, _) = run_ticks(&mut controller, SESSION_MS);
+    let size = |records: &Vec<Record>| records.iter().map(Record::encoded_len).sum::<usize>();
+    assert!(entries.len() > 1 && entries.iter().all(|records| size(records) < 600_000));
+    assert_eq!(controller.pending_image().load(1).leaders, 30_000);
+}
