@@ -359,6 +359,24 @@ pub struct RemoveTopic {
     pub topic_id: Id,
 }
 
+/// A record that advances the [`RemovalBound`](crate::image::RemovalBound) of a partition. A bound below the current
+/// one is ignored.
+#[derive(Clone, Copy, PartialEq, Eq, Message, Serialize)]
+pub struct RemovalBoundRecord {
+    /// The topic ID.
+    #[prost(message, required, tag = "1")]
+    pub topic_id: Id,
+    /// The partition index.
+    #[prost(int32, tag = "2")]
+    pub partition: i32,
+    /// The leader epoch in which the replicas reported the offset.
+    #[prost(int32, tag = "3")]
+    pub leader_epoch: i32,
+    /// The offset below which every replica had compacted its log.
+    #[prost(int64, tag = "4")]
+    pub offset: i64,
+}
+
 /// A record that sets or removes one dynamic config of one resource.
 #[derive(Clone, PartialEq, Eq, Message, Serialize)]
 pub struct Config {
@@ -537,6 +555,7 @@ records! {
     Partition(PartitionRecord) = 21 v 1,
     PartitionChange(PartitionChange) = 22 v 1,
     RemoveTopic(RemoveTopic) = 23 v 1,
+    RemovalBound(RemovalBoundRecord) = 24 v 1,
     Config(Config) = 30 v 1,
     ProducerIds(ProducerIds) = 40 v 1,
     Group(GroupRecord) = 50 v 1,

@@ -3,6 +3,7 @@
 //! A request produces at most one metadata log entry. If it names several topics or resources, each gets its own
 //! result, and the successful ones share the entry.
 
+mod compaction;
 mod groups;
 mod log_reports;
 mod security;
@@ -13,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 
+pub use self::compaction::{CompactedReplica, ReportCompaction};
 pub use self::groups::{
     CommitOffsets, DeleteOffsets, NewOffset, RemoveGroups, StoreConsumerGroup, StoreGroup, WriteLimits,
 };
@@ -101,6 +103,8 @@ pub enum Request {
     ChangeLogStart(ChangeLogStart),
     /// Bumps the leader epochs of partitions that may have lost records.
     RaiseLeaderEpochs(RaiseLeaderEpochs),
+    /// Reports compaction progress, which may advance removal bounds.
+    ReportCompaction(ReportCompaction),
     /// Stores a generation of a classic group.
     StoreGroup(StoreGroup),
     /// Stores changes to a consumer group (KIP-848).
@@ -251,6 +255,8 @@ pub enum Response {
     ChangeLogStart(Result<Offset, ChangeLogStartError>),
     /// The number of partitions whose leader epoch was bumped.
     RaiseLeaderEpochs(Result<u32, LimitError>),
+    /// The result of recording the compaction progress.
+    ReportCompaction(Result<(), LimitError>),
     /// The result of storing the classic group.
     StoreGroup(Result<(), GroupError>),
     /// The result of storing the consumer group.

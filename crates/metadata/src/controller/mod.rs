@@ -4,6 +4,7 @@
 mod acls;
 mod brokers;
 mod cluster;
+mod compaction;
 mod configs;
 mod delegation_tokens;
 mod duties;
@@ -37,6 +38,7 @@ use crate::request::{
     Activate, BrokerHeartbeat, ConfigResource, CoordinatorWrite, HeartbeatResponse, Limits, LogTrust, Request,
     Response, WriteLimits,
 };
+use compaction::CompactionReports;
 use duties::Duties;
 use replacements::{Replacements, replacement_timeout_ms};
 use sessions::{BrokerSessions, BrokerTransitions};
@@ -129,6 +131,7 @@ pub struct Controller {
     /// and address.
     activation: Activate,
     topic_ids: TopicIdGenerator,
+    compaction_reports: CompactionReports,
     config: ControllerConfig,
     sessions: BrokerSessions,
     replacements: Replacements,
@@ -155,6 +158,7 @@ impl Controller {
             pending_image: image,
             epoch,
             topic_ids: TopicIdGenerator::new(seed),
+            compaction_reports: CompactionReports::default(),
             config,
             sessions,
             replacements: Replacements::default(),
@@ -366,6 +370,9 @@ impl Controller {
             Request::RaiseLeaderEpochs(r) => Response::RaiseLeaderEpochs(builder.raise_leader_epochs(&r)),
             Request::ReportLogs(r) => Response::ReportLogs(builder.report_logs(r, &mut self.unclean_recovery)),
             Request::StoreGroup(r) => Response::StoreGroup(builder.store_group(r)),
+            Request::ReportCompaction(r) => {
+                Response::ReportCompaction(builder.report_compaction(&r, &mut self.compaction_reports))
+            }
             Request::StoreConsumerGroup(r) => Response::StoreConsumerGroup(builder.store_consumer_group(r)),
             Request::CommitOffsets(r) => Response::CommitOffsets(builder.commit_offsets(r, write_limits.budget)),
             Request::RemoveGroups(r) => Response::RemoveGroups(builder.remove_groups(r)),

@@ -3,11 +3,11 @@
 //! New replicas are added immediately and start fetching from the leader. Old replicas are removed once the new ones
 //! are in the ISR. Canceling a reassignment is a reassignment back to the original replicas.
 
-use chronik_protocol::types::BrokerId;
+use chronik_protocol::types::{BrokerId, PartitionKey};
 
 use super::EntryBuilder;
 use crate::error::ReassignmentError;
-use crate::image::Partition;
+use crate::image::{Partition, RemovalBound};
 use crate::request::{AlterPartitionReassignments, Reassignment};
 
 /// The proposed replicas, ISR and reassignment state of a partition.
@@ -115,7 +115,13 @@ impl EntryBuilder<'_> {
             return Ok(());
         }
         let min_insync_replicas = self.min_insync_replicas_of(topic.name());
-        let record = self.assignment_change_record(topic, index, partition, assignment, min_insync_replicas);
-        Ok(self.try_add(vec![record])?)
+        let mut records = vec![self.assignment_change_record(topic, index, partition, assignment, min_insync_replicas)];
+        // Other brokers may keep copies of the partition, so its only replica must not remove tombstones without a
+        // bound.
+        let key = PartitionKey { topic_id: topic.id, index };
+        if target.len() == 1 && self.image.removal_bound(key).is_none() {
+            records.push(RemovalBound::default().record(key));
+        }
+        Ok(self.try_add(records)?)
     }
 }

@@ -45,6 +45,7 @@ impl Image {
                 self.remove_topic(r.topic_id.uuid());
                 self.tombstones.add(self.offset, r.topic_id.uuid());
             }
+            Record::RemovalBound(r) => self.advance_removal_bound(r),
             Record::Config(r) => self.set_config(r),
             Record::Group(r) => self.groups.put(r),
             Record::RemoveGroup(r) => self.groups.remove(&r.group_id),
@@ -109,6 +110,7 @@ impl Image {
             self.loads.remove(partition);
         }
         self.partitions -= topic.partitions().len() as u64;
+        self.remove_removal_bounds(&topic);
         self.remove_configs(RESOURCE_TOPIC, topic.name());
         self.groups.remove_topic(id);
     }
@@ -210,9 +212,9 @@ impl Image {
     }
 
     /// Visits the records that reproduce this image, in canonical order: cluster, features, quorum members, brokers,
-    /// topic tombstones, topics with their partitions, configs, producer IDs, consumer groups with their offsets,
-    /// quotas, SCRAM credentials, delegation tokens, the secret used to make up SCRAM salts for unknown users, and
-    /// ACLs.
+    /// topic tombstones, topics with their partitions, removal bounds, configs, producer IDs, consumer groups with
+    /// their offsets, quotas, SCRAM credentials, delegation tokens, the secret used to make up SCRAM salts for unknown
+    /// users, and ACLs.
     pub(crate) fn for_each_record(&self, mut visit: impl FnMut(&Record)) {
         if let Some(cluster_id) = &self.cluster_id {
             let cluster_id = cluster_id.as_ref().to_owned();
@@ -243,6 +245,7 @@ impl Image {
                 visit(&partition_record(topic_id, index as i32, partition));
             }
         }
+        self.removal_bounds.iter().for_each(|(key, bound)| visit(&bound.record(*key)));
         self.configs.iter().for_each(|(resource_type, by_name)| config_records(*resource_type, by_name, &mut visit));
         if self.next_producer_id != 0 {
             visit(&Record::ProducerIds(ProducerIds { broker_id: -1, next_producer_id: self.next_producer_id }));

@@ -12,6 +12,7 @@ mod name;
 mod offsets;
 mod partition;
 mod quotas;
+mod removal_bounds;
 mod scram;
 mod sorted;
 mod tombstones;
@@ -21,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, PartitionKey, TopicId};
 use chronik_security::Acls;
 use chronik_security::scram::{CredentialKind, Hash};
 use imbl::OrdMap;
@@ -39,6 +40,7 @@ pub use offsets::{CommittedOffset, Offsets, offset_bytes};
 pub use partition::Partition;
 pub(crate) use quotas::record as quota_record;
 pub use quotas::{QuotaEntity, Quotas};
+pub use removal_bounds::RemovalBound;
 pub(crate) use scram::record as scram_record;
 pub use scram::{ScramCredentials, scram_credential, scram_hash, scram_mechanism};
 pub use topics::{PartitionDelta, Topic};
@@ -143,6 +145,7 @@ pub struct Image {
     quorum: OrdMap<u64, Arc<QuorumMember>>,
     brokers: OrdMap<BrokerId, Arc<Broker>>,
     topics: Topics,
+    removal_bounds: OrdMap<PartitionKey, RemovalBound>,
     tombstones: Tombstones,
     /// Dynamic configs by resource type, then by resource name.
     configs: OrdMap<i32, OrdMap<Arc<str>, Arc<Configs>>>,
@@ -175,6 +178,7 @@ impl Default for Image {
             quorum: OrdMap::new(),
             brokers: OrdMap::new(),
             topics: Topics::default(),
+            removal_bounds: OrdMap::new(),
             tombstones: Tombstones::default(),
             configs: OrdMap::new(),
             next_producer_id: 0,
@@ -483,6 +487,7 @@ impl Image {
             b.endpoints.iter().map(|e| size_of::<Endpoint>() + e.listener.len() + e.host.len()).sum::<usize>()
         };
         self.topics.memory_bytes()
+            + self.removal_bounds.len() * size_of::<(PartitionKey, RemovalBound)>()
             + self.tombstones.memory_bytes()
             + self.configs.values().map(by_name).sum::<usize>()
             + self.brokers().map(|b| size_of::<Broker>() + 32 + endpoints(b)).sum::<usize>()

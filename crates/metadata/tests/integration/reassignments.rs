@@ -5,7 +5,9 @@ use chronik_metadata::controller::Controller;
 use chronik_metadata::image::{BrokerLoad, Partition};
 use chronik_metadata::placement::{BrokerCandidate, ReplicaPlacer};
 use chronik_metadata::request::*;
+use chronik_metadata::snapshot;
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::types::PartitionKey;
 
 use crate::common::*;
 
@@ -205,4 +207,57 @@ fn placement_keeps_existing_replicas_and_adds_least_loaded() {
     assert_eq!(placement.place(&[5, 2], 3), Ok(vec![5, 2, 4]), "an unavailable broker keeps its existing replica");
     assert!(placement.place(&[5], 6).is_err());
     assert!(placement.place(&[], 5).is_err());
+}
+
+fn key(controller: &Controller) -> PartitionKey {
+    PartitionKey { topic_id: controller.pending_image().topic("t").expect("the topic exists").id, index: 0 }
+}
+
+/// Reports that a broker has compacted `t-0` below `offset`, and returns the offset of the resulting removal bound.
+fn report_compaction(controller: &mut Controller, broker_id: i32, partition_epoch: i32, offset: i64) -> Option<i64> {
+    let key = key(controller);
+    let replicas = vec![CompactedReplica { topic_id: key.topic_id, partition: 0, partition_epoch, offset }];
+    let decision = controller.handle(3, Request::ReportCompaction(ReportCompaction { broker_id, replicas }));
+    assert_eq!(decision.response, Response::ReportCompaction(Ok(())));
+    controller.pending_image().removal_bound(key).map(|bound| bound.offset)
+}
+
+#[test]
+fn removal_bound_is_the_lowest_offset_that_all_replicas_report() {
+    let mut controller = cluster_with_replicas(&[1, 2]);
+    let epoch = partition(&controller).partition_epoch;
+    assert_eq!(report_compaction(&mut controller, 1, epoch, 30), None);
+    assert_eq!(report_compaction(&mut controller, 3, epoch, 30), None, "broker 3 has no replica");
+    assert_eq!(report_compaction(&mut controller, 2, epoch, 20), Some(20));
+    assert_eq!(report_compaction(&mut controller, 1, epoch, 10), Some(20), "a delayed report changes nothing");
+    assert_eq!(report_compaction(&mut controller, 2, epoch, 40), Some(30));
+
+    let key = key(&controller);
+    let loaded = snapshot::decode(&snapshot::encode(controller.pending_image())).expect("the snapshot decodes");
+    assert_eq!(loaded.removal_bound(key), controller.pending_image().removal_bound(key));
+    controller.handle(4, delete(vec![by_name("t")]));
+    assert_eq!(controller.pending_image().removal_bound(key), None);
+}
+
+#[test]
+fn removal_bound_waits_for_new_reports_after_a_replica_left_the_isr() {
+    let mut controller = cluster_with_replicas(&[1, 2]);
+    let epoch = partition(&controller).partition_epoch;
+    report_compaction(&mut controller, 2, epoch, 30);
+    set_isr(&mut controller, &[1]);
+    report_compaction(&mut controller, 1, epoch + 1, 30);
+    assert_eq!(report_compaction(&mut controller, 2, epoch + 1, 30), None);
+    set_isr(&mut controller, &[1, 2]);
+    assert_eq!(report_compaction(&mut controller, 1, epoch + 2, 30), None);
+    assert_eq!(report_compaction(&mut controller, 2, epoch, 30), None);
+    assert_eq!(report_compaction(&mut controller, 2, epoch + 2, 10), Some(10));
+}
+
+#[test]
+fn partition_that_is_reduced_to_one_replica_gets_a_removal_bound() {
+    let mut controller = cluster_with_replicas(&[1, 2, 3]);
+    reassign(&mut controller, &[1, 2]);
+    assert_eq!(controller.pending_image().removal_bound(key(&controller)), None);
+    reassign(&mut controller, &[1]);
+    assert_eq!(controller.pending_image().removal_bound(key(&controller)).map(|bound| bound.offset), Some(0));
 }

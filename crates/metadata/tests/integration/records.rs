@@ -92,6 +92,10 @@ fn pinned() -> Vec<(Record, &'static str)> {
         ),
         (Record::RemoveTopic(RemoveTopic { topic_id: id() }), "0017010a1209080706050403020111100f0e0d0c0b0a09"),
         (
+            Record::RemovalBound(RemovalBoundRecord { topic_id: id(), partition: 3, leader_epoch: 4, offset: 300 }),
+            "0018010a1209080706050403020111100f0e0d0c0b0a091003180420ac02",
+        ),
+        (
             Record::Config(Config {
                 resource_type: 2,
                 resource_name: "t".into(),

@@ -18,8 +18,8 @@ use chronik_metadata::request::{
     BrokerHeartbeat, ChangeDelegationToken, ChangeLogStart, CommitOffsets, CreateAcls, CreateDelegationToken,
     CreatePartitions, CreatePartitionsResult, CreateTopicResult, CreateTopics, DeleteAcls, DeleteOffsets,
     DeleteTopicResult, DeleteTopics, ElectLeaders, ElectedLeader, HeartbeatResponse, JoinQuorum, JoinedQuorum,
-    ProducerIdBlock, RaiseLeaderEpochs, RegisterBroker, RegisteredBroker, RemoveGroups, ReportLogs, Request, Response,
-    SetConfigs, SetConfigsResult, StoreConsumerGroup, StoreGroup, UnregisterBroker, UpdateFeatures,
+    ProducerIdBlock, RaiseLeaderEpochs, RegisterBroker, RegisteredBroker, RemoveGroups, ReportCompaction, ReportLogs,
+    Request, Response, SetConfigs, SetConfigsResult, StoreConsumerGroup, StoreGroup, UnregisterBroker, UpdateFeatures,
 };
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
@@ -410,6 +410,8 @@ typed! {
     report_logs(ReportLogs) -> Result<(), LimitError>;
     /// Persists a generation of a classic group; see [`StoreGroup`].
     store_group(StoreGroup) -> Result<(), GroupError>;
+    /// Reports the compaction progress of a broker's replicas; see [`ReportCompaction`].
+    report_compaction(ReportCompaction) -> Result<(), LimitError>;
     /// Persists changes to a consumer group (KIP-848); see [`StoreConsumerGroup`].
     store_consumer_group(StoreConsumerGroup) -> Result<(), GroupError>;
     /// Commits a group's offsets; see [`CommitOffsets`].
