@@ -8,12 +8,12 @@ use chronik_env::sync_timer::SyncTimer;
 use chronik_env::task::{Pool, blocking_on};
 use chronik_quorum::ControllerHandle;
 use tokio::sync::Mutex;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use crate::audit::Audit;
 use crate::directory::DataDir;
 use crate::metrics::{Metrics, WINDOW};
-use crate::partitions::Partitions;
+use crate::partitions::{LogCleaner, Partitions};
 use crate::settings::LiveSettings;
 use crate::stop::Stop;
 
@@ -39,27 +39,26 @@ pub(crate) struct MaintenanceContext {
 /// disk state and the rest of startup may be waiting for disk space.
 pub(crate) fn start_disk_check(broker: &Arc<MaintenanceContext>) {
     let timer = Arc::<SyncTimer>::default();
-    let checks = timer.clone();
-    let check = move |broker: Arc<MaintenanceContext>| {
-        let (started_ms, timer, shared) = (timer.start(broker.env.clock.monotonic_ms()), timer.clone(), broker.clone());
-        let checked = blocking_on(&*broker.env.tasks, Pool::DiskCheck, move || check_disk(&shared));
-        async move {
-            checked.await;
-            timer.finish(started_ms, broker.env.clock.monotonic_ms());
+    let (shared, checks) = (broker.clone(), timer.clone());
+    let check_loop = async move {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let (started_ms, checked) = (timer.start(shared.env.clock.monotonic_ms()), shared.clone());
+            blocking_on(&*shared.env.tasks, Pool::DiskCheck, move || check_disk(&checked)).await;
+            timer.finish(started_ms, shared.env.clock.monotonic_ms());
         }
     };
-    schedule_with_delay(broker, |_| CHECK_INTERVAL, check);
+    broker.stop.spawn(&*broker.env.tasks, Box::pin(check_loop));
     // Sampling is a separate task, because the disk check does not return while the disk is stalled.
-    let sample = move |broker: Arc<MaintenanceContext>| {
-        let timers = [&*checks, &broker.controller.log().metrics().flushes];
-        broker.dir.sample_latency(timers, broker.settings.config().slow_sync_ms);
-        std::future::ready(())
+    let shared = broker.clone();
+    let sample_loop = async move {
+        loop {
+            sleep(if has_peers(&shared) { LATENCY_SAMPLE_INTERVAL } else { CHECK_INTERVAL }).await;
+            let timers = [&*checks, &shared.controller.log().metrics().flushes];
+            shared.dir.sample_latency(timers, shared.settings.config().slow_sync_ms);
+        }
     };
-    schedule_with_delay(
-        broker,
-        |broker| if has_peers(broker) { LATENCY_SAMPLE_INTERVAL } else { CHECK_INTERVAL },
-        sample,
-    );
+    broker.stop.spawn(&*broker.env.tasks, Box::pin(sample_loop));
 }
 
 fn has_peers(broker: &MaintenanceContext) -> bool {
@@ -101,49 +100,29 @@ pub(crate) fn start(broker: &Arc<MaintenanceContext>) {
         broker.partitions.checkpoint()
     });
     schedule_blocking(broker, Pool::Blocking, Arc::default(), WINDOW, |broker| broker.metrics.rotate_window());
-    // The backoff has a lower bound because a value of 0 would make compaction run in a busy loop.
-    let delay = |broker: &MaintenanceContext| Duration::from_millis(broker.settings.config().log_cleaner_backoff_ms);
-    schedule_with_delay(
-        broker,
-        move |broker| delay(broker).max(CHECK_INTERVAL),
-        |broker| async move {
-            let shared = broker.clone();
-            blocking_on(&*broker.env.tasks, Pool::Background, move || shared.partitions.compact()).await;
-        },
-    );
+    let shared = broker.clone();
+    let cleaner_loop = async move {
+        let mut cleaner = LogCleaner::default();
+        loop {
+            // The backoff has a lower bound because a value of 0 would make compaction run in a busy loop.
+            let backoff = Duration::from_millis(shared.settings.config().log_cleaner_backoff_ms);
+            sleep(backoff.max(CHECK_INTERVAL)).await;
+            cleaner.run_once(&shared.partitions).await;
+        }
+    };
+    broker.stop.spawn(&*broker.env.tasks, Box::pin(cleaner_loop));
     let shared = broker.clone();
     let scrub_loop = async move {
         loop {
             shared.partitions.scrub().await;
             let delay = Duration::from_millis(shared.settings.config().log_check_interval_ms);
-            tokio::time::sleep(delay.max(CHECK_INTERVAL)).await;
+            sleep(delay.max(CHECK_INTERVAL)).await;
         }
     };
     broker.stop.spawn(&*broker.env.tasks, Box::pin(scrub_loop));
     schedule_blocking(broker, Pool::Background, scan_lock, retention_interval, |broker| {
         broker.partitions.apply_retention(&broker.controller.image())
     });
-}
-
-/// Runs `work` repeatedly, waiting for `delay` before each run. `delay` is evaluated each time, so it can follow a
-/// dynamic setting.
-fn schedule_with_delay<F: Future<Output = ()> + Send>(
-    broker: &Arc<MaintenanceContext>,
-    delay: impl Fn(&MaintenanceContext) -> Duration + Send + 'static,
-    work: impl Fn(Arc<MaintenanceContext>) -> F + Send + 'static,
-) {
-    let tasks = broker.env.tasks.clone();
-    let broker = broker.clone();
-    tasks.spawn_control(Box::pin(async move {
-        let mut stop = broker.stop.clone();
-        loop {
-            tokio::select! {
-                biased;
-                () = stop.wait() => return,
-                () = tokio::time::sleep(delay(&broker)) => work(broker.clone()).await,
-            }
-        }
-    }));
 }
 
 /// Runs `work` on `pool` every `period`. Tasks that share `lock` never run concurrently.

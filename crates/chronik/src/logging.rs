@@ -56,6 +56,7 @@ const LOGGERS: &[&str] = &[
     "chronik_broker.network.connection",
     "chronik_broker.network.listener",
     "chronik_broker.partitions",
+    "chronik_broker.partitions.compaction",
     "chronik_broker.partitions.eviction",
     "chronik_broker.partitions.opening",
     "chronik_broker.partitions.orphans",

@@ -18,15 +18,21 @@ pub enum Fault {
     ElectionIgnoresLogs,
     /// A replica that knows that it lacks records does not report that, so it stays in the ISR and can lead.
     IncompleteReplicaLeads,
+    /// A replica removes expired tombstones although another replica has not compacted past them.
+    TombstonesRemovedEarly,
+    /// A follower keeps records that it replicated before the leader removed tombstones that the follower lacks.
+    OutdatedStrayReused,
 }
 
 impl Fault {
     /// All faults that can be injected.
-    pub const ALL: [Fault; 4] = [
+    pub const ALL: [Fault; 6] = [
         Fault::ProducersUnknownToNewLeader,
         Fault::DeletedTopicLogReused,
         Fault::ElectionIgnoresLogs,
         Fault::IncompleteReplicaLeads,
+        Fault::TombstonesRemovedEarly,
+        Fault::OutdatedStrayReused,
     ];
 }
 

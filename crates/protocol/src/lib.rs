@@ -34,6 +34,7 @@
 pub mod api;
 pub mod batch;
 pub mod builder;
+pub mod clean_offset;
 pub mod compression;
 pub mod error;
 pub mod fault_injection;

@@ -20,6 +20,8 @@ pub struct Follower {
     high_watermark: Offset,
     /// Whether the leader returned FENCED_LEADER_EPOCH. Fetching stops until the metadata image provides the new epoch.
     fenced: bool,
+    /// The leader's clean offset when this follower last started to fill an empty log in this leader epoch.
+    copied_at_clean_offset: Option<Offset>,
 }
 
 /// The result of a follower's fetch request for one partition.
@@ -100,7 +102,12 @@ impl Follower {
     /// Creates a follower for the leader of `epoch`. `high_watermark` is the replica's last known or checkpointed high
     /// watermark.
     pub fn new(epoch: LeaderEpoch, log: &LogState, high_watermark: Offset) -> Self {
-        Follower { epoch, high_watermark: log.clamp_offset(high_watermark), fenced: false }
+        Follower {
+            epoch,
+            high_watermark: log.clamp_offset(high_watermark),
+            fenced: false,
+            copied_at_clean_offset: None,
+        }
     }
 
     /// Returns the leader epoch in which this replica is a follower.
@@ -214,6 +221,19 @@ impl Follower {
         // The leader's log has grown since it returned OFFSET_OUT_OF_RANGE and now includes the fetch offset, so the
         // fetch is retried.
         FollowerAction::BackOff
+    }
+
+    /// Returns whether the follower must discard its log instead of appending to it, because the log may contain
+    /// records whose tombstones the leader has removed. Call this before each [`FollowerAction::Append`].
+    ///
+    /// `clean_offset` is from the response; see [`chronik_protocol::clean_offset`]. If it is present, the log is usable
+    /// only if all of it was copied from this leader at the same clean offset. The leader then had none of the records
+    /// that those tombstones delete.
+    pub fn check_outdated(&mut self, clean_offset: Option<Offset>, log: &LogState) -> bool {
+        if log.start == log.end {
+            self.copied_at_clean_offset = clean_offset;
+        }
+        clean_offset.is_some() && clean_offset != self.copied_at_clean_offset
     }
 
     /// Updates the high watermark after fetched records have been appended, and returns the resulting offset changes.

@@ -6,11 +6,13 @@
 //!
 //! A tombstone (a record with a null value) is removed only after the records that it deletes. It is retained for
 //! `delete.retention.ms` after compaction first processes it, so that a consumer reading from the start of the log sees
-//! it (KIP-534).
+//! it (KIP-534). The caller also limits its removal with [`CompactionOptions::removal_offset`], because other replicas
+//! may still need it.
 
 mod merge;
 mod offset_map;
 mod output;
+mod tombstones;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -45,6 +47,10 @@ pub struct CompactionOptions {
     pub max_compaction_lag_ms: i64,
     /// `delete.retention.ms`: how long a tombstone is retained after it is first compacted.
     pub delete_retention_ms: i64,
+    /// The offset from which expired tombstones are retained. Those at or above the first dirty offset always are.
+    pub removal_offset: i64,
+    /// Whether to look for expired tombstones even if the log has too few dirty records for a compaction.
+    pub checks_tombstones: bool,
     /// `log.cleaner.dedupe.buffer.size`: the memory limit for the offset map, in bytes. If the map fills up, compaction
     /// stops at that offset and the next compaction continues from there.
     pub dedupe_buffer_bytes: u64,
@@ -89,6 +95,9 @@ pub struct CompactionResult {
     pub bytes_before: u64,
     /// The total size of the processed segments after compaction, in bytes.
     pub bytes_after: u64,
+    /// The wall-clock time in milliseconds at which another compaction with the same removal offset may find more
+    /// tombstones to remove, or `i64::MAX` if it never will.
+    pub next_expiry_ms: i64,
 }
 
 /// A closed segment and the exclusive upper bound of its offsets.
@@ -156,6 +165,37 @@ impl Log {
         Ok(compaction.select_segments(first_dirty_offset)?.then_some(compaction))
     }
 
+    /// Returns whether the active segment has records and the log has no known corruption.
+    pub fn can_roll(&self) -> bool {
+        self.last_segment().is_some_and(|last| last.size() > 0) && self.shared.corrupt_ranges.load().is_empty()
+    }
+
+    /// Closes the active segment, so that its records can be compacted after the next flush. Does nothing unless
+    /// [`Log::can_roll`] is true.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ChangeError::Failed`] if the log has already failed. An I/O error fails the log, unless the cause is a
+    /// full disk or the open file limit.
+    pub fn roll(&mut self, now_ms: i64) -> Result<(), ChangeError> {
+        if self.failed {
+            return Err(ChangeError::Failed);
+        }
+        if !self.can_roll() {
+            return Ok(());
+        }
+        let sealed = if self.appendable {
+            self.seal()
+        } else {
+            // Only offsets below a producer snapshot are compacted.
+            self.snapshot_producers();
+            Ok(())
+        };
+        let rolled = sealed.and_then(|()| self.create_segment(self.shared.end(), now_ms));
+        rolled.inspect_err(|error| self.failed |= !is_resource_exhausted(error))?;
+        Ok(())
+    }
+
     /// Returns the offset of the latest producer snapshot on disk, or 0 if there is none. Recovery treats the log below
     /// this offset as durable, so it will not mistake a compaction gap there for a torn tail.
     fn durable_snapshot_offset(&self) -> i64 {
@@ -199,7 +239,9 @@ impl Compaction {
         }
         let dirty = total_bytes(&self.segments[first_dirty_index..]);
         let ratio = dirty as f64 / total_bytes(&self.segments).max(1) as f64;
-        Ok(dirty > 0 && (ratio > self.options.min_cleanable_dirty_ratio || self.is_overdue(first_dirty_index)?))
+        let is_due =
+            dirty > 0 && (ratio > self.options.min_cleanable_dirty_ratio || self.is_overdue(first_dirty_index)?);
+        Ok(is_due || self.options.checks_tombstones)
     }
 
     fn first_dirty_index(&self) -> usize {
@@ -234,13 +276,20 @@ impl Compaction {
         should_continue: &dyn Fn() -> bool,
         mut replace: impl FnMut(CleanedSegment) -> Result<bool, ChangeError>,
     ) -> Result<CompactionResult, CompactionError> {
-        let (offset_map, end) = self.build_offset_map(should_continue)?;
+        let mut offset_map = OffsetMap::new(&self.options);
+        let expired = self.map_expired_tombstones(&mut offset_map, should_continue)?;
+        let end = self.map_dirty_records(&mut offset_map, should_continue)?;
+        let next_expiry_ms = expired.next_expiry_ms;
+        let mut compacted =
+            CompactionResult { first_dirty_offset: end, bytes_before: 0, bytes_after: 0, next_expiry_ms };
+        if end == self.first_dirty_offset && expired.end == 0 {
+            return Ok(compacted);
+        }
         let count = self.segments.partition_point(|(segment, _)| segment.base_offset < end);
-        let mut compacted = CompactionResult { first_dirty_offset: end, bytes_before: 0, bytes_after: 0 };
-        let mut state = CompactionState { offset_map, end, has_transactions: false };
+        let state = CompactionState { offset_map, end, removal_end: expired.end };
         for group in self.group_by_size(&self.segments[..count]) {
             let before = total_bytes(group);
-            let after = self.compact_group(group, &mut state, should_continue, &mut replace)?;
+            let after = self.compact_group(group, &state, should_continue, &mut replace)?;
             compacted.bytes_before += before;
             compacted.bytes_after += after.unwrap_or(before);
         }
@@ -260,7 +309,7 @@ impl Compaction {
     fn compact_group(
         &self,
         group: &[ClosedSegment],
-        state: &mut CompactionState,
+        state: &CompactionState,
         should_continue: &dyn Fn() -> bool,
         replace: &mut impl FnMut(CleanedSegment) -> Result<bool, ChangeError>,
     ) -> Result<Option<u64>, CompactionError> {
@@ -287,10 +336,12 @@ impl Compaction {
         if enough { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
 
-    /// Builds the offset map from the dirty segments. Also returns the exclusive end offset of the range that the map
-    /// covers.
-    fn build_offset_map(&self, should_continue: &dyn Fn() -> bool) -> Result<(OffsetMap, i64), CompactionError> {
-        let mut offset_map = OffsetMap::new(&self.options);
+    /// Adds the dirty records to the offset map, and returns the exclusive end offset of those that fit.
+    fn map_dirty_records(
+        &self,
+        offset_map: &mut OffsetMap,
+        should_continue: &dyn Fn() -> bool,
+    ) -> Result<i64, CompactionError> {
         let mut end = self.first_dirty_offset;
         for (segment, upper) in &self.segments[self.first_dirty_index()..] {
             let flow = self.each_batch(segment, *upper, should_continue, |header, batch| {
@@ -308,11 +359,11 @@ impl Compaction {
                 Ok(ControlFlow::Continue(()))
             })?;
             if flow.is_break() {
-                return Ok((offset_map, end));
+                return Ok(end);
             }
             end = *upper;
         }
-        Ok((offset_map, end))
+        Ok(end)
     }
 
     /// Splits `segments` into groups of adjacent segments that fit into a single segment.
@@ -338,7 +389,7 @@ impl Compaction {
     fn rewrite(
         &self,
         group: &[ClosedSegment],
-        state: &mut CompactionState,
+        state: &CompactionState,
         should_continue: &dyn Fn() -> bool,
     ) -> Result<Option<CleanedSegment>, CompactionError> {
         let base_offset = group[0].0.base_offset;
@@ -346,7 +397,6 @@ impl Compaction {
         let mut changed = group.len() > 1;
         for (segment, upper) in group {
             _ = self.each_batch(segment, *upper, should_continue, |header, batch| {
-                state.has_transactions |= belongs_to_transaction(header);
                 let is_compactable = header.last_offset() < state.end && !belongs_to_transaction(header);
                 let kept = if is_compactable { self.compact(header, batch, state)? } else { BatchRetention::Whole };
                 changed |= !matches!(kept, BatchRetention::Whole);
@@ -381,8 +431,7 @@ impl Compaction {
         state: &CompactionState,
     ) -> Result<BatchRetention, RecordsError> {
         let expired = header.delete_horizon_ms().is_some_and(|horizon_ms| horizon_ms <= self.now_ms);
-        // Transactional records are never removed, so a tombstone that may delete one must be retained too.
-        let expired = expired && !state.has_transactions;
+        let expired = expired && header.last_offset() < state.removal_end;
         let mut kept = 0;
         let keep = |record: Candidate<'_>| {
             // Records without a key are always removed.
@@ -404,7 +453,7 @@ impl Compaction {
 
     /// Returns whether the log was truncated or reset after the compaction was planned. If so, the offset map may refer
     /// to records that no longer exist.
-    fn is_outdated(&self) -> bool {
+    pub fn is_outdated(&self) -> bool {
         self.shared.generation() != self.generation
     }
 
@@ -492,6 +541,6 @@ struct CompactionState {
     offset_map: OffsetMap,
     /// The exclusive end offset of the range covered by the offset map. Later records are retained.
     end: i64,
-    /// Whether a transactional or control batch has been seen so far.
-    has_transactions: bool,
+    /// The offset below which expired tombstones are removed.
+    removal_end: i64,
 }

@@ -257,6 +257,8 @@ fn compaction() -> CompactionOptions {
         min_compaction_lag_ms: 0,
         max_compaction_lag_ms: i64::MAX,
         delete_retention_ms: 0,
+        removal_offset: i64::MAX,
+        checks_tombstones: false,
         dedupe_buffer_bytes: 1 << 10,
         min_free_bytes: 0,
         hash_key: [1; 16],

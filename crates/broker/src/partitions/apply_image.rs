@@ -31,6 +31,7 @@ impl Partitions {
                 self.apply_log_start(&partition, metadata);
             }
             if metadata.partition_epoch > partition.partition_epoch() {
+                partition.set_removal_bound(new_image.removal_bound(partition.key));
                 partition.apply_metadata(node_id, metadata, self.env.clock.monotonic_ms() as i64);
             }
         }

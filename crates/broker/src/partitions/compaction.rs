@@ -1,47 +1,130 @@
-//! Selects the partitions to compact and builds their compaction options.
+//! Selects the partitions to compact, and reports their progress to the controller, which derives the removal bounds
+//! from it (decision 0046).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use chronik_config::TopicConfig;
+use chronik_env::task::{Pool, blocking_on};
+use chronik_metadata::Image;
+use chronik_metadata::request::{CompactedReplica, ReportCompaction};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionKey};
 use chronik_storage::compaction::CompactionOptions;
+use tracing::{info, warn};
 
 use super::Partitions;
 use crate::partitions::Partition;
 
+/// Maximum number of replicas in one report. The resulting metadata log entry has less than 100 KiB.
+const REPLICAS_PER_REPORT: usize = 2_000;
+
+/// The local replicas that are compacted beyond their removal bound.
+#[derive(Default)]
+struct Progress {
+    /// The replicas of the partitions whose bound can advance.
+    replicas: BTreeMap<PartitionKey, CompactedReplica>,
+    /// The number of partitions that this broker leads and whose bound waits for a replica outside the ISR.
+    blocked_partitions: usize,
+    /// The brokers of the replicas that those partitions wait for.
+    blocking_brokers: BTreeSet<BrokerId>,
+}
+
+/// The task that compacts the logs, with what it remembers between runs.
+#[derive(Default)]
+pub(crate) struct LogCleaner {
+    /// The reports that a controller has received, each with that controller's epoch or an earlier one.
+    reported: BTreeMap<PartitionKey, (LeaderEpoch, CompactedReplica)>,
+    /// The last logged value of [`Progress::blocking_brokers`].
+    blocking_brokers: BTreeSet<BrokerId>,
+}
+
+impl LogCleaner {
+    /// Compacts the logs that are due, and sends the controller the progress that it does not know yet.
+    pub(crate) async fn run_once(&mut self, partitions: &Arc<Partitions>) {
+        let shared = partitions.clone();
+        let compacted = blocking_on(&*partitions.env.tasks, Pool::Background, move || shared.compact()).await;
+        let Some(progress) = compacted else { return };
+        self.log_blocked(&progress);
+        let epoch = partitions.controller.image().epoch();
+        self.reported.retain(|key, (sent_in, sent)| *sent_in == epoch && progress.replicas.get(key) == Some(&*sent));
+        let mut unreported = Vec::from_iter(progress.replicas);
+        unreported.retain(|(key, _)| !self.reported.contains_key(key));
+        for chunk in unreported.chunks(REPLICAS_PER_REPORT) {
+            let replicas = chunk.iter().map(|(_, replica)| *replica).collect();
+            let request = ReportCompaction { broker_id: partitions.settings.node_id(), replicas };
+            // After an error, the next run repeats the report.
+            let Ok(Ok(())) = partitions.controller.report_compaction(request).await else { return };
+            self.reported.extend(chunk.iter().map(|(key, replica)| (*key, (epoch, *replica))));
+        }
+    }
+
+    fn log_blocked(&mut self, progress: &Progress) {
+        if self.blocking_brokers == progress.blocking_brokers {
+            return;
+        }
+        self.blocking_brokers.clone_from(&progress.blocking_brokers);
+        if self.blocking_brokers.is_empty() {
+            info!("tombstone removal no longer waits for out-of-sync replicas");
+        } else {
+            warn!(partitions = progress.blocked_partitions, brokers = ?self.blocking_brokers,
+                "tombstone removal is paused, because these brokers have out-of-sync replicas of compacted \
+                 partitions; it resumes when the replicas rejoin the ISR or are reassigned");
+        }
+    }
+}
+
 impl Partitions {
     /// Compacts the open partitions whose `cleanup.policy` includes `compact`. Closed logs can be skipped because an
-    /// idle log is not closed while it has data to compact. Blocks the calling thread.
-    pub(crate) fn compact(&self) {
+    /// idle log is not closed while it has data to compact, and replica fetchers keep replicated logs open. Blocks the
+    /// calling thread.
+    fn compact(&self) -> Progress {
         let keys: Vec<_> = self.all_open().iter().map(|partition| partition.key).collect();
+        let mut progress = Progress::default();
         for key in keys {
             let should_continue = || !self.is_stopping() && !self.dir.has_failed();
             if !should_continue() || !self.settings.config().log_cleaner_enable {
-                return;
+                break;
             }
             // Partitions are looked up one at a time, because holding a reference to a partition prevents its log from
             // being closed when idle.
             let open = self.open.read().get(&key).cloned();
             let Some(partition) = open.filter(|open| open.config().cleanup_policy.compact) else { continue };
-            let (topic, index) = (partition.topic.as_str(), partition.key.index);
-            let first_dirty = self.checkpoints.first_dirty_offset(topic, index);
-            let (options, now_ms) = (self.compaction_options(&partition.config()), self.env.clock.wall_ms());
-            let Some(compacted) = partition.compact(first_dirty, options, now_ms, &should_continue) else {
-                continue;
+            let (metadata, bound) = {
+                let image = self.controller.image();
+                (image.partition(key.topic_id, key.index).cloned(), image.removal_bound(key))
             };
-            // The partition's checkpoint entries are not updated if it was deleted in the meantime, because they may
-            // now belong to a new topic with the same name.
-            let _opening = self.opening.lock();
-            if self.open.read().contains_instance(&partition) {
-                self.checkpoints.set_first_dirty_offset(topic, index, compacted);
+            let Some(metadata) = metadata else { continue };
+            let (options, now_ms) = (self.compaction_options(&partition.config()), self.env.clock.wall_ms());
+            // Only a partition that has never had another replica is compacted without a bound.
+            let bound = bound.or_else(|| (metadata.replicas().len() > 1).then(Default::default));
+            partition.compact(metadata.leader_epoch, bound, options, now_ms, &should_continue);
+            let Some(offset) = bound.and_then(|_| partition.compacted_beyond_bound()) else { continue };
+            if metadata.isr().len() == metadata.replicas().len() {
+                let (topic_id, partition_epoch) = (key.topic_id, metadata.partition_epoch);
+                let replica = CompactedReplica { topic_id, partition: key.index, partition_epoch, offset };
+                progress.replicas.insert(key, replica);
+            } else if partition.is_leader() {
+                progress.blocked_partitions += 1;
+                let out_of_sync = metadata.replicas().iter().filter(|id| !metadata.isr().contains(id));
+                progress.blocking_brokers.extend(out_of_sync);
             }
         }
+        progress
     }
 
     pub(super) fn needs_compaction(&self, partition: &Partition) -> bool {
         let config = partition.config();
-        if !config.cleanup_policy.compact || !self.settings.config().log_cleaner_enable {
-            return false;
-        }
-        let first_dirty = self.checkpoints.first_dirty_offset(partition.topic.as_str(), partition.key.index);
-        partition.needs_compaction(first_dirty, self.compaction_options(&config))
+        config.cleanup_policy.compact
+            && self.settings.config().log_cleaner_enable
+            && partition.needs_compaction(self.compaction_options(&config))
+    }
+
+    /// Returns whether a replica is outside the ISR and ends below the removal bound. It must then not serve reads,
+    /// because it may contain records whose tombstones the other replicas have removed.
+    pub(crate) fn may_lack_tombstones(&self, image: &Image, replica: &Partition) -> bool {
+        let is_in_sync = |metadata: &chronik_metadata::Partition| metadata.isr().contains(&self.settings.node_id());
+        image.removal_bound(replica.key).is_some_and(|bound| replica.offsets().log_end < bound.offset)
+            && !image.partition(replica.key.topic_id, replica.key.index).is_some_and(is_in_sync)
     }
 
     fn compaction_options(&self, config: &TopicConfig) -> CompactionOptions {
@@ -50,6 +133,8 @@ impl Partitions {
             min_compaction_lag_ms: config.min_compaction_lag_ms,
             max_compaction_lag_ms: config.max_compaction_lag_ms,
             delete_retention_ms: config.delete_retention_ms,
+            removal_offset: 0,
+            checks_tombstones: false,
             dedupe_buffer_bytes: self.settings.config().log_cleaner_dedupe_buffer_bytes,
             min_free_bytes: self.settings.config().min_free_bytes,
             hash_key: self.env.random.uuid().into_bytes(),

@@ -53,6 +53,7 @@ use crate::metrics::LogMetrics;
 use crate::settings::LiveSettings;
 use crate::topics::ResolvedTopic;
 
+pub(crate) use self::compaction::LogCleaner;
 pub(crate) use self::partition::{LeaderResponse, NextFetch, Offsets, Partition, ProduceError, batch_headers};
 pub(crate) use self::produce_rules::produce_rules;
 #[cfg(test)]

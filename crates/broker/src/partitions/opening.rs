@@ -112,7 +112,9 @@ impl Partitions {
         };
         let (now_ms, checkpoints) = (self.env.clock.monotonic_ms() as i64, self.checkpoints.clone());
         let node_id = self.settings.node_id();
-        Ok(Some(Partition::new(params, node_id, now_ms, checkpoints, self.dir.clone(), self.metrics.clone())))
+        let partition = Partition::new(params, node_id, now_ms, checkpoints, self.dir.clone(), self.metrics.clone());
+        partition.set_removal_bound(image.removal_bound(key));
+        Ok(Some(partition))
     }
 
     pub(super) fn topic_config(&self, image: &Image, topic: &str) -> TopicConfig {

@@ -156,6 +156,21 @@ impl ReplicaRepairer {
             // the corrupt range yet.
             return RepairResult::RetryLater;
         }
+        if !range.is_missing() && partition.may_be_compacted() {
+            let mut fetched = batches.to_vec();
+            let end = batch_headers(&batches).last().map_or(range.to_offset, |last| last.next_offset());
+            if end < range.to_offset {
+                // Only the source's next batch shows whether the rest of the range is a compaction gap.
+                match self.fetch(source, partition.key, (end, -1), 1).await {
+                    Ok(Ok(next)) if !next.is_empty() => fetched.extend_from_slice(&next),
+                    Ok(Err(ErrorCode::CorruptMessage)) => return RepairResult::NotOnSource,
+                    _ => return RepairResult::RetryLater,
+                }
+            }
+            if !is_compacted_alike(&range, &fetched) {
+                return RepairResult::NotOnSource;
+            }
+        }
         let (partition, now_ms) = (partition.clone(), self.env.clock.wall_ms());
         let write_repair = move || partition.repair(&range, &batches[..bytes], now_ms);
         match blocking_on(&*self.env.tasks, Pool::Background, write_repair).await.flatten() {
@@ -206,5 +221,42 @@ impl ReplicaRepairer {
             partition.maybe_reset_log(node_id, &metadata, max_lag_ms, now_ms)
         })
         .await;
+    }
+}
+
+/// Returns whether `batches` extend to the end of the corrupt `range`, and those within it have exactly its size.
+///
+/// A replica that has compacted less has additional records in the range. Writing some of them would replace the latest
+/// values with older ones, and could bring back deleted keys.
+fn is_compacted_alike(range: &CorruptRange, batches: &[u8]) -> bool {
+    let within = batch_headers(batches).take_while(|header| header.last_offset() < range.to_offset);
+    within.filter_map(|header| header.size()).sum::<usize>() as u64 == range.to_position - range.from_position
+        && batch_headers(batches).any(|header| header.next_offset() >= range.to_offset)
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_protocol::builder::BatchBuilder;
+
+    use super::*;
+
+    fn batches(offsets: &[Offset]) -> Vec<u8> {
+        let batch = |offset: &Offset| {
+            let mut builder = BatchBuilder::new().base_offset(*offset);
+            builder.push(0, Some(b"k"), Some(b"v"), &[]);
+            builder.build().expect("the batch builds").to_vec()
+        };
+        offsets.iter().flat_map(batch).collect()
+    }
+
+    #[test]
+    fn compacted_range_is_not_repaired_from_replica_that_compacted_less() {
+        // Compaction left only the batch at offset 12 in this range.
+        let to_position = batches(&[12]).len() as u64;
+        let range = CorruptRange { segment: 0, from_position: 0, to_position, from_offset: 10, to_offset: 15 };
+        assert!(is_compacted_alike(&range, &batches(&[12, 15])));
+        for other in [&[10][..], &[10, 11], &[10, 12, 15], &[15]] {
+            assert!(!is_compacted_alike(&range, &batches(other)), "{other:?}");
+        }
     }
 }

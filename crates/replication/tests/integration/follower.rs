@@ -197,3 +197,13 @@ fn deleted_records_are_not_reported_as_lost() {
     assert_eq!(action_for(&LOG, 4, diverges(1, 2)), FollowerAction::Reset { at: 2, lost: None });
     assert_eq!(action_for(&LOG, 5, diverges(1, 2)), FollowerAction::Reset { at: 2, lost: Some(4..5) });
 }
+
+#[test]
+fn log_below_the_removal_bound_is_usable_only_if_copied_at_the_same_clean_offset() {
+    let mut follower = Follower::new(EPOCH, &LOG, 30);
+    assert!(!follower.check_outdated(None, &LOG));
+    assert!(follower.check_outdated(Some(50), &LOG), "the log is from an earlier leader epoch or process");
+    assert!(!follower.check_outdated(Some(50), &EMPTY));
+    assert!(!follower.check_outdated(Some(50), &LOG));
+    assert!(follower.check_outdated(Some(60), &LOG), "the leader compacted while the follower was copying");
+}

@@ -26,8 +26,8 @@ impl Compaction {
                 // Merging reuses the compaction code. With an empty offset map and an end offset of 0, that code
                 // retains every record.
                 let offset_map = OffsetMap::new(&self.options);
-                let mut state = CompactionState { offset_map, end: 0, has_transactions: false };
-                self.compact_group(group, &mut state, should_continue, replace)?;
+                let state = CompactionState { offset_map, end: 0, removal_end: 0 };
+                self.compact_group(group, &state, should_continue, replace)?;
             }
         }
         Ok(())

@@ -21,6 +21,8 @@ fn compaction_options() -> CompactionOptions {
         min_compaction_lag_ms: 0,
         max_compaction_lag_ms: i64::MAX,
         delete_retention_ms: DAY_MS,
+        removal_offset: i64::MAX,
+        checks_tombstones: false,
         dedupe_buffer_bytes: 1 << 20,
         min_free_bytes: 0,
         hash_key: [7; 16],
@@ -153,6 +155,40 @@ fn tombstone_is_retained_for_delete_retention_ms() {
     fill(&mut log, 10);
     compact(&mut log, second.first_dirty_offset, compaction_options(), NOW + DAY_MS).expect("compaction should be due");
     assert_eq!(tombstones(&log), 0);
+}
+
+#[test]
+fn expired_tombstone_is_removed_only_below_removal_offset() {
+    let disk = disk();
+    let (mut log, _) = open(&disk, &small_segments(), with_recovery_point(0), LastShutdown::Clean);
+    for change in [("a", Some("v")), ("a", None), ("b", None)] {
+        append(&mut log, Compression::None, &[change]);
+    }
+    log.roll(NOW).expect("roll the active segment");
+    assert_eq!(compact(&mut log, 0, compaction_options(), NOW).map(|result| result.first_dirty_offset), Some(3));
+    let mut check = |removal_offset, now_ms| {
+        let options = CompactionOptions { removal_offset, checks_tombstones: true, ..compaction_options() };
+        let result = compact(&mut log, 3, options, now_ms).expect("compaction should be due");
+        (Vec::from_iter(records(&log).iter().map(|record| record.offset)), result.next_expiry_ms)
+    };
+    assert_eq!(check(3, NOW), (vec![1, 2], NOW + DAY_MS));
+    assert_eq!(check(1, NOW + DAY_MS), (vec![1, 2], i64::MAX));
+    assert_eq!(check(2, NOW + DAY_MS), (vec![2], i64::MAX));
+    assert_eq!(check(3, NOW + DAY_MS), (vec![], i64::MAX));
+}
+
+#[test]
+fn wrong_first_dirty_offset_does_not_resurrect_deleted_key() {
+    let disk = disk();
+    let (mut log, _) = open(&disk, &small_segments(), with_recovery_point(0), LastShutdown::Clean);
+    append(&mut log, Compression::None, &[("gone", Some("v"))]);
+    append(&mut log, Compression::None, &[("gone", None)]);
+    // The cleaner checkpoint wrongly claims that these two records are compacted.
+    for now_ms in [NOW, NOW + DAY_MS] {
+        fill(&mut log, 10);
+        compact(&mut log, 2, compaction_options(), now_ms).expect("compaction should be due");
+    }
+    assert!(records(&log).iter().all(|record| record.offset >= 2), "{:?}", records(&log));
 }
 
 #[test]

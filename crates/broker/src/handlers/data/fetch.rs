@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_env::fs::FileSlice;
 use chronik_metadata::Image;
+use chronik_protocol::clean_offset;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::frame::{MAX_PLACEHOLDER_BYTES, placeholder};
 use chronik_protocol::messages::fetch_response::{EpochEndOffset, FetchableTopicResponse, PartitionData};
@@ -532,6 +533,11 @@ fn read_one(
     let limit = remaining.min(request.partition_max_bytes.max(0) as usize);
     let mut in_file = None;
     if request.fetch_offset < end && (limit > 0 || is_first) {
+        let load_clean_offset = || match partition {
+            Readable::Data(partition) if params.follower.is_some() => partition.clean_offset_for(from),
+            _ => None,
+        };
+        let clean_before = load_clean_offset();
         let slice = || partition.reader().slice(from, limit.min(MAX_PLACEHOLDER_BYTES), end);
         in_file = cx.broker.responses.is_zero_copy_enabled().then(slice).flatten();
         let records = match &in_file {
@@ -539,6 +545,13 @@ fn read_one(
             None => partition.reader().read(from, limit, is_first, end),
         };
         data.records = Some(records.map_err(|e| read_error_code(cx, partition, target, params, &e))?);
+        // The clean offset must describe the log from which the records were read, so the follower has to retry.
+        if load_clean_offset() != clean_before {
+            return Err(ErrorCode::KafkaStorageError);
+        }
+        if let Some(offset) = clean_before {
+            clean_offset::attach(&mut data, offset);
+        }
     }
     Ok(PartitionRead { data, sent_offsets, in_file, traffic: partition.traffic().cloned(), end })
 }
@@ -633,7 +646,10 @@ async fn find(cx: &Context<'_>, image: &Image, target: &Target, params: &FetchPa
     let partitions = &cx.broker.partitions;
     let readable = match &found {
         topics::ResolvedTopic::Topic(topic) if params.is_debug_fetch || params.rack.is_some() => {
-            partitions.open(topic, *index, Partitions::get_replica).await.map(Readable::Data)
+            match partitions.open(topic, *index, Partitions::get_replica).await {
+                Ok(replica) if partitions.may_lack_tombstones(image, &replica) => Err(ErrorCode::NotLeaderOrFollower),
+                found => found.map(Readable::Data),
+            }
         }
         _ => partitions.readable(image, &found, *index).await,
     };

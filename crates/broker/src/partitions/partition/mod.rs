@@ -29,6 +29,7 @@ use parking_lot::{Condvar, Mutex};
 use tokio::time::Instant;
 
 use self::append_times::AppendTimes;
+use self::compaction::CleanerState;
 use self::delayed_produces::DelayedProduces;
 use self::role::Role;
 use self::sync::SyncState;
@@ -74,6 +75,11 @@ pub(crate) struct Partition {
     readable_bytes: AtomicU64,
     /// Number of bytes appended since the partition was opened. Followers can read all of them.
     appended_bytes: AtomicU64,
+    /// The offset below which this log may lack tombstones, because the removal bound covers them.
+    removal_offset: AtomicI64,
+    /// The offset below which compaction may remove tombstones: the lower of `removal_offset` and the first dirty
+    /// offset.
+    clean_offset: AtomicI64,
     is_leader: AtomicBool,
     leader_epoch: AtomicI32,
     partition_epoch: AtomicI32,
@@ -102,6 +108,7 @@ struct State {
     /// fails.
     rejection: Option<ProduceError>,
     append_times: AppendTimes,
+    cleaner: CleanerState,
     /// For each append that is not yet below the high watermark, its end offset and the value of `appended_bytes` after
     /// it.
     uncommitted_appends: VecDeque<(Offset, u64)>,
@@ -161,6 +168,8 @@ impl Partition {
             log_end: AtomicI64::new(log.log_end_offset()),
             readable_bytes: AtomicU64::new(0),
             appended_bytes: AtomicU64::new(0),
+            removal_offset: AtomicI64::new(0),
+            clean_offset: AtomicI64::new(0),
             is_leader: AtomicBool::new(role.is_leader()),
             leader_epoch: AtomicI32::new(role.epoch()),
             partition_epoch: AtomicI32::new(metadata.partition_epoch),
@@ -173,6 +182,7 @@ impl Partition {
                 sync: SyncState::default(),
                 rejection: None,
                 append_times: AppendTimes::default(),
+                cleaner: CleanerState::default(),
                 uncommitted_appends: VecDeque::new(),
                 unrepairable: Vec::new(),
                 last_fetch_at: None,

@@ -97,7 +97,7 @@ impl Partition {
     /// Missing segments in the compacted part of the log are never restored. A later tombstone may already have been
     /// removed, and restoring the records would bring back the key that it deleted.
     pub(crate) fn repair(&self, range: &CorruptRange, batches: &[u8], now_ms: i64) -> Option<bool> {
-        let compacted_to = self.checkpoints.first_dirty_offset(self.topic.as_str(), self.key.index);
+        let compacted_to = self.compacted_to(&self.state.lock());
         if range.is_missing() && range.from_offset < compacted_to {
             return Some(false);
         }

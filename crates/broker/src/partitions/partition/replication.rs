@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::types::{BrokerId, Offset};
 use chronik_replication::{
     AlterPartition, EpochEnd, FetchPosition, FetchReply, FollowerAction, LeaderOffsets, Registration, ReplicaFetch,
@@ -31,6 +32,8 @@ pub(crate) struct LeaderResponse<'a> {
     pub(crate) log_end: Offset,
     /// Whether this replica is in the ISR or the ELR, and so is expected to have all committed records.
     pub(crate) is_complete: bool,
+    /// The leader's clean offset, if the leader may have removed tombstones at or after the fetch offset.
+    pub(crate) clean_offset: Option<Offset>,
 }
 
 /// When and how a follower sends its next fetch for a partition.
@@ -155,8 +158,24 @@ impl Partition {
         if action == FollowerAction::ListOffsets && response.log_end >= 0 {
             action = follower.on_out_of_range(position, response.offsets.log_start, response.log_end, &local_log);
         }
-        let is_truncation = matches!(action, FollowerAction::Truncate { .. } | FollowerAction::Reset { .. });
+        let is_outdated = matches!(action, FollowerAction::Append { .. })
+            && follower.check_outdated(response.clean_offset, &local_log)
+            && !is_injected(Fault::OutdatedStrayReused);
+        let is_truncation =
+            is_outdated || matches!(action, FollowerAction::Truncate { .. } | FollowerAction::Reset { .. });
         let result = match action {
+            FollowerAction::Append { .. } if is_outdated => {
+                let reason = "the leader may have removed tombstones that this replica has missed";
+                self.discard_records(&mut state, response.offsets.log_start, now_ms, reason)
+            }
+            // A replica that can be elected keeps its log, because it could otherwise lead without any records.
+            FollowerAction::Truncate { to, lost }
+                if !response.is_complete && self.truncates_compacted(&state, to, lost.is_some()) =>
+            {
+                let reason = "the leader lacks records that this replica may have used for compaction";
+                let discarded = self.discard_records(&mut state, response.offsets.log_start, now_ms, reason);
+                discarded.map(|()| self.report_truncation(to..local_log.end, lost))
+            }
             FollowerAction::Append { start_at } => self.append_from_leader(&mut state, start_at, response, now_ms),
             FollowerAction::Truncate { to, lost } => {
                 let end = state.log.end_after_truncation(to).map_err(|e| e.to_string());

@@ -100,6 +100,7 @@ impl Partition {
     fn change_role(&self, state: &mut State, node_id: BrokerId, metadata: &chronik_metadata::Partition, now_ms: i64) {
         let high_watermark = state.role.high_watermark();
         state.role = Role::new(node_id, metadata, &mut state.log, high_watermark, &state.config, now_ms);
+        self.publish_removal_offset(state);
         self.is_leader.store(state.role.is_leader(), Ordering::Release);
         self.leader_epoch.store(state.role.epoch(), Ordering::Release);
         if !state.role.is_leader() {

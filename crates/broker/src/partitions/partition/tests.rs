@@ -12,6 +12,7 @@ use chronik_env::random::Random;
 use chronik_env::real;
 use chronik_env::sim_disk::{DiskCall, Failure, FaultRule, SimDisk};
 use chronik_env::task::{Job, Tasks};
+use chronik_metadata::image::RemovalBound;
 use chronik_metadata::record::{PartitionRecord, TopicRecord};
 use chronik_metadata::{Image, Record};
 use chronik_protocol::Uuid;
@@ -371,7 +372,7 @@ fn truncation_lowers_the_recovery_point_first() {
     let position = partition.next_fetch().expect("the follower can fetch");
     let result = FetchReply::Diverges(EpochEnd { epoch: 0, end_offset: 1 });
     let offsets = LeaderOffsets { log_start: 0, high_watermark: 1 };
-    let response = LeaderResponse { result, records: &[], offsets, log_end: -1, is_complete: true };
+    let response = LeaderResponse { result, records: &[], offsets, log_end: -1, is_complete: true, clean_offset: None };
     fixture.disk.set_capacity(0);
     assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::BackOff);
     assert_eq!((partition.offsets().log_end, recovery_point()), (3, 3));
@@ -398,7 +399,7 @@ fn follower_resets_session_after_truncation_to_get_high_watermark() {
         let position = partition.next_fetch().expect("the follower can fetch");
         partition.apply_leader_response(
             &position,
-            &LeaderResponse { result, records: &[], offsets, log_end: -1, is_complete: true },
+            &LeaderResponse { result, records: &[], offsets, log_end: -1, is_complete: true, clean_offset: None },
             0,
         )
     };
@@ -425,13 +426,45 @@ fn follower_rejects_batch_with_epoch_newer_than_leader() {
             (partition.next_fetch().expect("the follower can fetch"), FetchReply::Records { first: Some(1) });
         partition.apply_leader_response(
             &position,
-            &LeaderResponse { result, records, offsets, log_end: -1, is_complete: true },
+            &LeaderResponse { result, records, offsets, log_end: -1, is_complete: true, clean_offset: None },
             0,
         )
     };
     assert_eq!((apply_response(&next), partition.offsets().log_end), (NextFetch::BackOff, 1));
     next[15] = 1;
     assert_eq!((apply_response(&next), partition.offsets().log_end), (NextFetch::Continue, 2));
+}
+
+/// After an unclean election, the leader still has the values that the truncated records had replaced on the follower.
+#[test]
+fn follower_that_truncates_compacted_records_replicates_again() {
+    for (first_dirty_offset, expected_end) in [(2, 2), (3, 0)] {
+        let fixture = Fixture::new("async");
+        let partition = &fixture.partition;
+        (0..3).for_each(|sequence| drop(fixture.append(sequence)));
+        partition.checkpoints.set_first_dirty_offset("t", 0, first_dirty_offset);
+        partition.apply_metadata(1, &led_by(2, 1), 0);
+        let position = partition.next_fetch().expect("the follower can fetch");
+        let result = FetchReply::Diverges(EpochEnd { epoch: 0, end_offset: 2 });
+        let offsets = LeaderOffsets { log_start: 0, high_watermark: 2 };
+        let response =
+            LeaderResponse { result, records: &[], offsets, log_end: -1, is_complete: false, clean_offset: None };
+        assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::ResetSession);
+        assert_eq!(partition.offsets().log_end, expected_end);
+    }
+}
+
+/// A leader that was elected uncleanly reuses offsets below the removal bound. Its followers have missed nothing there.
+#[test]
+fn removal_bound_does_not_cover_later_leader_epochs() {
+    let fixture = Fixture::new("async");
+    let partition = &fixture.partition;
+    (0..2).for_each(|sequence| drop(fixture.append(sequence)));
+    partition.checkpoints.set_first_dirty_offset("t", 0, 1);
+    partition.apply_metadata(1, &led_by(1, 1), 0);
+    fixture.append(2);
+    partition.set_removal_bound(Some(RemovalBound { leader_epoch: 0, offset: 100 }));
+    assert_eq!([0, 1, 2].map(|offset| partition.clean_offset_for(offset)), [Some(1), Some(1), None]);
 }
 
 /// The follower may become the leader without ever receiving the deleted records. It must then assign offsets above

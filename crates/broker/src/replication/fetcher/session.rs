@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_config::BrokerConfig;
+use chronik_protocol::clean_offset;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState};
 use chronik_protocol::messages::fetch_response::PartitionData;
@@ -265,6 +266,7 @@ fn to_leader_response(data: &PartitionData, is_complete: bool) -> LeaderResponse
         result,
         records,
         is_complete,
+        clean_offset: clean_offset::read(data),
         offsets: LeaderOffsets { log_start: data.log_start_offset, high_watermark: data.high_watermark },
         log_end: if data.error_code == ErrorCode::OffsetOutOfRange.code() { data.last_stable_offset } else { -1 },
     }

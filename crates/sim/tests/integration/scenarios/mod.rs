@@ -25,5 +25,6 @@ mod regressions;
 mod replicas;
 mod stalled;
 mod threads;
+mod tombstones;
 mod versions;
 mod waiting_fetches;

@@ -287,6 +287,8 @@ impl Driver {
             min_compaction_lag_ms: 0,
             max_compaction_lag_ms: i64::MAX,
             delete_retention_ms: 0,
+            removal_offset: i64::MAX,
+            checks_tombstones: false,
             dedupe_buffer_bytes: 1 << 20,
             min_free_bytes: 0,
             hash_key: [0; 16],

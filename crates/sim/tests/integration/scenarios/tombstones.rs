@@ -1,0 +1,141 @@
+//! Tests that a deleted key does not come back on any replica of a compacted topic, and that its tombstone is removed
+//! once all replicas are in sync.
+
+use chronik_env::sim_disk::CrashMode;
+use chronik_metadata::Image;
+use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
+use chronik_protocol::builder::BatchBuilder;
+use chronik_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use chronik_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId, TopicName};
+use chronik_protocol::records::candidates;
+use chronik_protocol::types::DEBUGGING_CONSUMER;
+use chronik_sim::script::Brokers;
+
+use crate::scenarios::client::{Client, fetch_request, produce_request};
+use crate::scenarios::three_nodes::{create_replicated_topic, run_cluster_with, until, until_fenced, wait_for};
+
+const SETTINGS: &[(&str, &str)] = &[("log.cleaner.backoff.ms", "0")];
+
+/// Creates the compacted topic `t` with the keys `gone` and `kept`. Returns a client that is connected to the leader.
+async fn create_compacted_topic(brokers: &Brokers, replicas: &[usize]) -> Client {
+    let mut client = create_replicated_topic(brokers, replicas).await;
+    for (key, value) in [("cleanup.policy", "compact"), ("segment.ms", "500"), ("delete.retention.ms", "0")] {
+        client.alter_config("t", key, value).await;
+    }
+    put(&mut client, "gone", Some("v")).await;
+    put(&mut client, "kept", Some("v")).await;
+    client
+}
+
+/// Produces one record, which is a tombstone if `value` is `None`.
+async fn put(client: &mut Client, key: &str, value: Option<&str>) {
+    let mut builder = BatchBuilder::new();
+    builder.push(0, Some(key.as_bytes()), value.map(str::as_bytes), &[]);
+    let mut request = produce_request("t", -1, "");
+    request.topic_data[0].partition_data[0].records = builder.build().ok();
+    assert_eq!(client.call(&request, 9).await.responses[0].partition_responses[0].error_code, 0);
+}
+
+/// Returns the key of each record on the client's broker, with the prefix `-` for a tombstone. Returns `None` if the
+/// broker does not serve the partition.
+async fn read_keys(client: &mut Client) -> Option<Vec<String>> {
+    let (mut keys, mut offset) = (Vec::new(), 0);
+    loop {
+        let request = fetch_request("t", offset, 0).with_replica_id(BrokerId(DEBUGGING_CONSUMER));
+        let response = client.call(&request, 11).await;
+        let data = Some(&response.responses[0].partitions[0]).filter(|data| data.error_code == 0)?;
+        let batches = data.records.as_deref().unwrap_or_default();
+        let Some(header) = BatchHeader::parse(batches) else { return Some(keys) };
+        let body = &batches[HEADER_LEN..header.size().expect("the batch length should be valid")];
+        candidates(&header, body, |record| {
+            let prefix = if record.is_tombstone { "-" } else { "" };
+            keys.push(format!("{prefix}{}", String::from_utf8_lossy(record.key.unwrap_or_default())));
+        })
+        .expect("the batch should decode");
+        offset = header.next_offset();
+    }
+}
+
+/// Waits until the replica on each of `nodes` has exactly the `expected` records; see [`read_keys`].
+async fn until_keys(brokers: &Brokers, nodes: &[usize], expected: &[&str]) {
+    for node in nodes {
+        let mut client = Client::new(brokers.connect(*node).await);
+        let matches = async { while !read_keys(&mut client).await.is_some_and(|keys| keys == expected) {} };
+        wait_for(brokers, &format!("node {node} has the records {expected:?}"), matches).await;
+    }
+}
+
+async fn reassign(brokers: &Brokers, client: &mut Client, replicas: &[usize]) {
+    let ids = replicas.iter().map(|node| BrokerId(*node as i32 + 1)).collect();
+    let partition = ReassignablePartition::default().with_replicas(Some(ids));
+    let topic = ReassignableTopic::default().with_name(TopicName("t".into())).with_partitions(vec![partition]);
+    let response = client.call(&AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]), 0).await;
+    assert_eq!(response.responses[0].partitions[0].error_code, 0);
+    let is_assigned =
+        |image: &Image| image.topic("t").is_some_and(|topic| topic.partitions()[0].replicas().len() == replicas.len());
+    until(brokers, replicas[0], "the replicas are assigned", is_assigned).await;
+}
+
+async fn crash(brokers: &Brokers, node: usize, observer: usize) {
+    brokers.with_cluster(move |cluster| cluster.crash(node, CrashMode::Process)).await;
+    until_fenced(brokers, observer, node).await;
+}
+
+async fn restart(brokers: &Brokers, node: usize) {
+    brokers.with_cluster(move |cluster| cluster.start(node)).await;
+    brokers.wait_for_start(node).await.expect("the broker should start");
+}
+
+#[test]
+fn tombstone_is_retained_until_offline_replica_has_compacted_it() {
+    run_cluster_with(SETTINGS, async |brokers, [leader, follower, offline]| {
+        let mut client = create_compacted_topic(&brokers, &[leader, follower, offline]).await;
+        crash(&brokers, offline, leader).await;
+        put(&mut client, "gone", None).await;
+        // Each round waits for a compaction. The tombstone expires after the first one.
+        for _ in 0..3 {
+            put(&mut client, "kept", Some("v")).await;
+            until_keys(&brokers, &[leader, follower], &["-gone", "kept"]).await;
+        }
+        restart(&brokers, offline).await;
+        until_keys(&brokers, &[leader, follower, offline], &["kept"]).await;
+    });
+}
+
+/// Reassigns a replica away while its node is down, and assigns it back after a tombstone was removed. `remaining` is
+/// the number of replicas in the meantime. If `restarts_early` is set, the node moves its copy to `stray/`.
+fn assign_away_and_back(remaining: usize, restarts_early: bool) {
+    run_cluster_with(SETTINGS, async move |brokers, nodes| {
+        let [leader, _, away] = nodes;
+        let mut client = create_compacted_topic(&brokers, &nodes).await;
+        crash(&brokers, away, leader).await;
+        reassign(&brokers, &mut client, &nodes[..remaining]).await;
+        if restarts_early {
+            restart(&brokers, away).await;
+        }
+        put(&mut client, "gone", None).await;
+        until_keys(&brokers, &nodes[..remaining], &["kept"]).await;
+        reassign(&brokers, &mut client, &nodes).await;
+        if !restarts_early {
+            restart(&brokers, away).await;
+        }
+        let is_in_sync = |image: &Image| image.topic("t").is_some_and(|topic| topic.partitions()[0].isr().len() == 3);
+        until(&brokers, leader, "all replicas are in sync", is_in_sync).await;
+        until_keys(&brokers, &nodes, &["kept"]).await;
+    });
+}
+
+#[test]
+fn stray_copy_that_missed_a_tombstone_is_replicated_again() {
+    assign_away_and_back(2, true);
+}
+
+#[test]
+fn copy_that_was_assigned_away_and_back_while_offline_is_replicated_again() {
+    assign_away_and_back(2, false);
+}
+
+#[test]
+fn copy_that_missed_a_tombstone_on_the_only_replica_is_replicated_again() {
+    assign_away_and_back(1, true);
+}

@@ -1,0 +1,63 @@
+//! Selection of the tombstones that a compaction removes.
+
+use std::ops::ControlFlow;
+
+use chronik_protocol::batch::HEADER_LEN;
+use chronik_protocol::records;
+
+use super::offset_map::OffsetMap;
+use super::{Compaction, CompactionError, belongs_to_transaction};
+
+/// The result of the search for expired tombstones.
+pub(super) struct ExpiredTombstones {
+    /// The offset after the last batch with a tombstone to remove, or 0 if there is none.
+    pub(super) end: i64,
+    /// See [`super::CompactionResult::next_expiry_ms`].
+    pub(super) next_expiry_ms: i64,
+}
+
+impl Compaction {
+    /// Adds the expired tombstones below the removal offset to the offset map.
+    ///
+    /// An earlier compaction has normally removed the records that they delete. Mapping the tombstones again also
+    /// covers records that a wrong cleaner checkpoint has hidden or that a repair has restored.
+    pub(super) fn map_expired_tombstones(
+        &self,
+        offset_map: &mut OffsetMap,
+        should_continue: &dyn Fn() -> bool,
+    ) -> Result<ExpiredTombstones, CompactionError> {
+        // A tombstone and the records that it deletes must be removed by different compactions, because a crash can
+        // keep any of the old segments that follow the last retained batch of a group.
+        let limit = self.options.removal_offset.min(self.first_dirty_offset);
+        let mut expired = ExpiredTombstones { end: 0, next_expiry_ms: i64::MAX };
+        for (segment, upper) in self.segments.iter().take_while(|(segment, _)| segment.base_offset < limit) {
+            let flow = self.each_batch(segment, *upper, should_continue, |header, batch| {
+                // Transactional records are never removed, so a tombstone that may delete one must be retained too.
+                if header.last_offset() >= limit || belongs_to_transaction(header) {
+                    return Ok(ControlFlow::Break(()));
+                }
+                let Some(horizon_ms) = header.delete_horizon_ms() else { return Ok(ControlFlow::Continue(())) };
+                if horizon_ms > self.now_ms {
+                    expired.next_expiry_ms = expired.next_expiry_ms.min(horizon_ms);
+                    return Ok(ControlFlow::Continue(()));
+                }
+                // The first batch with a tombstone is always added, so that compaction makes progress.
+                if !offset_map.has_capacity(header.records_count) && expired.end > 0 {
+                    expired.next_expiry_ms = self.now_ms;
+                    return Ok(ControlFlow::Break(()));
+                }
+                records::candidates(header, &batch[HEADER_LEN..], |record| {
+                    if record.is_tombstone {
+                        offset_map.insert(record);
+                        expired.end = header.next_offset();
+                    }
+                })?;
+                Ok(ControlFlow::Continue(()))
+            })?;
+            if flow.is_break() {
+                break;
+            }
+        }
+        Ok(expired)
+    }
+}
