@@ -282,7 +282,7 @@ impl Cluster {
         self.nodes[node].stop.send_replace(true);
     }
 
-    /// Returns whether the broker has finished shutting down, either on request or after a disk failure.
+    /// Returns whether the broker has finished shutting down, on request or after a fatal error.
     pub fn has_stopped(&self, node: usize) -> bool {
         self.nodes[node].process.lock().has_stopped
     }
@@ -369,7 +369,7 @@ impl Cluster {
     }
 }
 
-/// Runs a broker process: starts the broker, waits for a stop request or a disk failure, and shuts it down.
+/// Runs a broker process: starts the broker, waits for a stop request or a fatal error, and shuts it down.
 async fn run_broker(node: Node, env: Env, settings: Vec<(String, String)>, trace: Trace) {
     let name = node.machine.name().to_owned();
     let (settings, config) = settings::resolve(&settings);
@@ -382,6 +382,7 @@ async fn run_broker(node: Node, env: Env, settings: Vec<(String, String)>, trace
                 biased;
                 // An error means that the sender was dropped because the simulation has ended.
                 _ = stop.wait_for(|stops| *stops) => {}
+                reason = broker.wait_for_fatal_error() => trace.note(format_args!("{name} exits: {reason}")),
                 () = broker.wait_for_disk_failure() => {}
             }
             broker.shutdown().await;

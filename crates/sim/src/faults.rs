@@ -157,6 +157,8 @@ impl FaultDriver {
             cluster.trace().note(format_args!("FAULT ENDS {:?}", ended.fault));
             match ended.fault {
                 Fault::IgnoredFsync { node } => self.crash(cluster, node, CrashMode::KeepNone),
+                // A broker whose disk has failed exits only if other brokers can take over.
+                Fault::FailingDisk { node, .. } if cluster.size() == 1 => self.crash(cluster, node, CrashMode::Process),
                 Fault::FullDisk { node, .. } => self.capacities[node] = None,
                 _ => {}
             }

@@ -188,6 +188,7 @@ impl Plan {
             ("broker.session.timeout.ms", number(&[2_000, 2_000, 4_000, 9_000])),
             ("broker.heartbeat.interval.ms", number(&[300, 600])),
             ("broker.replacement.timeout.ms", number(&[3_000, 900_000, 900_000, 900_000])),
+            ("unclean.recovery.timeout.ms", if loses_data { "-1" } else { "5000" }.to_owned()),
             ("replica.lag.time.max.ms", number(&[1_500, 30_000])),
             ("leader.imbalance.check.interval.seconds", number(&[1, 3, 300])),
             ("group.min.session.timeout.ms", "1000".to_owned()),

@@ -17,17 +17,18 @@ pub const TLS_COST: &str = "system/measurements/test_tls_cost.py";
 /// The pytest file of `cargo xtask auth-timing`.
 pub const AUTH_TIMING: &str = "system/measurements/test_auth_timing.py";
 
-// The options of `sim` and `sim-quorum`. This is not a doc comment because clap would show it as their description.
+/// The options of `cargo xtask sim`.
 #[derive(clap::Args)]
 pub struct Simulation {
-    /// Number of seeds
-    #[arg(default_value_t = 1_000)]
-    seeds: u64,
-    /// The first seed
-    #[arg(default_value_t = 0)]
-    first: u64,
-    /// Number of brokers [default: 1 for sim, 3 for sim-quorum]
-    brokers: Option<u64>,
+    /// Stop after this many seeds, and report which rare branches they reached
+    #[arg(long)]
+    seeds: Option<u64>,
+    /// The first seed [default: random]
+    #[arg(long)]
+    first: Option<u64>,
+    /// Print the trace of this seed
+    #[arg(long, value_name = "SEED", conflicts_with_all = ["seeds", "first"])]
+    replay: Option<u64>,
 }
 
 /// The options of `cargo xtask chaos`.
@@ -61,12 +62,11 @@ pub struct Nightly {
 pub fn nightly(options: &Nightly) -> Result<(), Failed> {
     let seed = options.seed.unwrap_or_else(random_seed);
     println!("seed {seed}: repeat this run with `cargo xtask nightly --seed {seed}`");
-    let seeds = |seeds| Simulation { seeds, first: seed.into(), brokers: None };
+    let seeds = Simulation { seeds: Some(10_000), first: Some(seed.into()), replay: None };
     let chaos = |secure| chaos(&Chaos { minutes: 15, seed: Some(seed), secure, previous: None, fault: None });
     let result = steps::run(&[
         Step::new("build", &system::build),
-        Step::new("sim", &|| simulate_standalone(&seeds(2_000))).after("build"),
-        Step::new("sim-quorum", &|| simulate_cluster(&seeds(200))).after("build"),
+        Step::new("sim", &|| simulate(&seeds)).after("build"),
         Step::new("injected-faults", &|| injected_faults(2_000)).after("build"),
         Step::new("chaos", &|| chaos(false)).after("build"),
         Step::new("secure-chaos", &|| chaos(true)).after("build"),
@@ -82,24 +82,14 @@ fn random_seed() -> u32 {
     RandomState::new().hash_one(0) as u32
 }
 
-/// Runs the deterministic simulation of standalone brokers.
-pub fn simulate_standalone(options: &Simulation) -> Result<(), Failed> {
-    simulate(options, 1, "histories::invariants_hold_for_all_seeds")
-}
-
-/// Runs the deterministic simulation of a cluster whose brokers share a metadata quorum.
-pub fn simulate_cluster(options: &Simulation) -> Result<(), Failed> {
-    simulate(options, 3, "quorums::cluster_invariants_hold_for_all_seeds")
-}
-
-fn simulate(options: &Simulation, default_brokers: u64, test: &str) -> Result<(), Failed> {
-    let variables = [
-        ("CHRONIK_SIM_SEEDS", options.seeds),
-        ("CHRONIK_SIM_FIRST", options.first),
-        ("CHRONIK_SIM_BROKERS", options.brokers.unwrap_or(default_brokers)),
-    ];
-    let mut command = cargo(&["test", "--quiet", "--test", "integration", "--", "--nocapture", "--exact", test]);
-    run(command.envs(variables.map(|(name, value)| (name, value.to_string()))))
+/// Runs the deterministic cluster simulation.
+pub fn simulate(options: &Simulation) -> Result<(), Failed> {
+    let test = if options.replay.is_some() { "random::replay_one_seed" } else { "random::long_run" };
+    let first = options.replay.or(options.first).unwrap_or_else(|| random_seed().into());
+    println!("starting with seed {first}");
+    let mut command = cargo(&["test", "--quiet", "--profile=sim", "--package=chronik-sim", "--test=integration"]);
+    command.args(["--", "--nocapture", "--ignored", "--exact", test]).env("CHRONIK_SIM_FIRST", first.to_string());
+    run(command.envs(options.seeds.map(|seeds| ("CHRONIK_SIM_SEEDS", seeds.to_string()))))
 }
 
 /// Reports how many seeds detect each injected fault in the consensus, replication and broker simulations. Fails if no

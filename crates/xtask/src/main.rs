@@ -35,13 +35,11 @@ enum Task {
     Dist(dist::Options),
     /// Run the long tests with a random seed
     Nightly(long_runs::Nightly),
-    /// Simulate standalone brokers
+    /// Simulate random clusters under random faults on all cores, until stopped
     Sim(long_runs::Simulation),
-    /// Simulate a cluster
-    SimQuorum(long_runs::Simulation),
     /// Inject known bugs into the simulations and report how many seeds detect each one
     InjectedFaults {
-        /// Seeds for the consensus simulation. Replication runs 10 times as many, and the broker simulation 1/100
+        /// Seeds for the consensus simulation. Replication runs 10 times as many, and the cluster simulation 1/10
         #[arg(default_value_t = 2_000)]
         seeds: u64,
     },
@@ -86,8 +84,7 @@ fn main() -> ExitCode {
         Task::Docs => docs::write(),
         Task::Dist(options) => dist::run(&options),
         Task::Nightly(options) => long_runs::nightly(&options),
-        Task::Sim(options) => long_runs::simulate_standalone(&options),
-        Task::SimQuorum(options) => long_runs::simulate_cluster(&options),
+        Task::Sim(options) => long_runs::simulate(&options),
         Task::InjectedFaults { seeds } => long_runs::injected_faults(seeds),
         Task::Fuzz(options) => fuzz::run(&options),
         Task::Chaos(options) => long_runs::chaos(&options),

@@ -106,8 +106,8 @@ fn simulations() -> Result<(), Failed> {
         let mut command = cargo(&["test", "--locked", "--quiet", "--no-fail-fast", "--test", "integration", "--"]);
         run::run(command.args(args).env("CHRONIK_SIM_ALL", "1").env("CHRONIK_CRASH_IMAGES", "50000"))
     };
-    let seeds = test(&["histories::invariants_hold", "quorums::cluster_invariants", "quorums::no_records", "crash::"]);
-    seeds.and(test(&["--ignored", "quorums::each_injected_fault_is_detected"]))
+    let seeds = test(&["random::invariants_hold", "crash::"]);
+    seeds.and(test(&["--ignored", "random::injected_faults"]))
 }
 
 /// Runs the tests of one suite in `tests/system` that the default steps do not run, except for the long ones.

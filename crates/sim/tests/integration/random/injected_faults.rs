@@ -1,7 +1,7 @@
 //! Checks that the random simulation finds each deliberately injected bug.
 
 use chronik_protocol::fault_injection::{Fault, inject};
-use chronik_sim::plan::{Plan, Workload};
+use chronik_sim::plan::{FaultKind, Plan, Workload};
 
 use crate::seeds::env_number;
 
@@ -11,9 +11,16 @@ const MAX_SEEDS: u64 = 1_000;
 /// Returns whether a plan has the faults and workloads without which it cannot reveal `fault`, and the start of the
 /// violations that count as revealing it. Other plans are skipped to save time.
 fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
+    let has = |workload| plan.workloads.contains(&workload);
+    let corrupts = plan.kinds.contains(&FaultKind::CorruptFiles);
     match fault {
         Fault::ProducersUnknownToNewLeader => (plan.nodes > 1, &["D5"]),
-        Fault::DeletedTopicLogReused => (plan.workloads.contains(&Workload::RecreatedTopic), &["D"]),
+        Fault::DeletedTopicLogReused => (has(Workload::RecreatedTopic), &["D"]),
+        Fault::ElectionIgnoresLogs | Fault::IncompleteReplicaLeads => (corrupts, &["D"]),
+        Fault::TombstonesRemovedEarly => (plan.nodes > 1 && has(Workload::Compaction), &["D14"]),
+        Fault::OutdatedStrayReused => {
+            (plan.nodes > 1 && has(Workload::Compaction) && has(Workload::Reassignments), &["D14"])
+        }
     }
 }
 
