@@ -131,6 +131,7 @@ pub(super) async fn open(
         broker_session_timeout_ms: config.broker_session_timeout_ms,
         broker_replacement_timeout_ms: config.broker_replacement_timeout_ms,
         unclean_leader_election_enable: config.unclean_leader_election_enable,
+        unclean_recovery_timeout_ms: config.unclean_recovery_timeout_ms,
         leader_balance_interval_ms: config.leader_balance_interval_ms,
         token_expiry_interval_ms: config.delegation_tokens.as_ref().map(|tokens| tokens.expiry_check_interval_ms),
     };

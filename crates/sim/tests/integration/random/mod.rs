@@ -3,6 +3,7 @@
 //! `cargo xtask sim` runs [`long_run`] and `cargo xtask sim --replay SEED` runs [`replay_one_seed`].
 
 mod coverage;
+#[cfg(debug_assertions)]
 mod injected_faults;
 mod replay;
 

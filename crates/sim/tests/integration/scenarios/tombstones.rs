@@ -60,7 +60,7 @@ async fn read_keys(client: &mut Client) -> Option<Vec<String>> {
 async fn until_keys(brokers: &Brokers, nodes: &[usize], expected: &[&str]) {
     for node in nodes {
         let mut client = Client::new(brokers.connect(*node).await);
-        let matches = async { while !read_keys(&mut client).await.is_some_and(|keys| keys == expected) {} };
+        let matches = async { while read_keys(&mut client).await.is_none_or(|keys| keys != expected) {} };
         wait_for(brokers, &format!("node {node} has the records {expected:?}"), matches).await;
     }
 }
