@@ -257,6 +257,11 @@ pub trait File: Send + Sync {
     ///
     /// Returns an error if the file's metadata cannot be read.
     fn is_linked(&self) -> io::Result<bool>;
+    /// Returns a number that differs between this file and a file-level copy of it, or `None` if the file system has no
+    /// such number. Writes, renames, restarts and block-level snapshots do not change it.
+    fn identity(&self) -> Option<u64> {
+        None
+    }
     /// Hints that this byte range will be read soon, so that the operating system can read it ahead in one operation.
     fn prefetch(&self, _offset: u64, _len: usize) {}
     /// Returns whether the byte at `offset` can be read without waiting for the disk, or `true` if that is unknown.

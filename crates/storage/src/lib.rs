@@ -60,6 +60,7 @@
 //! ```
 
 pub mod checkpoint;
+pub mod checksummed;
 pub mod compaction;
 mod corruption;
 mod epoch_repair;

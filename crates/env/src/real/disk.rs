@@ -207,6 +207,17 @@ impl File for RealFile {
         rustix::io::preadv2(&self.0, &mut [io::IoSliceMut::new(&mut [0])], offset, flags) != Err(Errno::AGAIN)
     }
 
+    /// Returns the creation time in nanoseconds. The inode number is unsuitable, because a restored file often reuses
+    /// it and some file systems change it at every mount.
+    #[cfg(target_os = "linux")]
+    fn identity(&self) -> Option<u64> {
+        use rustix::fs::{AtFlags, StatxFlags};
+        let stat = rustix::fs::statx(&self.0, "", AtFlags::EMPTY_PATH, StatxFlags::BTIME).ok()?;
+        let created_ns =
+            (stat.stx_btime.tv_sec as u64).wrapping_mul(1_000_000_000).wrapping_add(stat.stx_btime.tv_nsec.into());
+        (stat.stx_mask & StatxFlags::BTIME.bits() != 0).then_some(created_ns)
+    }
+
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         Some(self.0.as_fd())
     }

@@ -76,6 +76,10 @@ impl File for SimFile {
         self.with_inner(self.disk.0.lock(), |inner| Ok(!inner.unlinked.contains(&self.inode)))
     }
 
+    fn identity(&self) -> Option<u64> {
+        Some(self.inode)
+    }
+
     fn is_cached(&self, _offset: u64) -> bool {
         !self.disk.is_blocked(DiskCall::Read, &self.path)
     }

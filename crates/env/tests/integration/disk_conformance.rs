@@ -231,6 +231,17 @@ fn space_reports_free_and_total_bytes() {
 }
 
 #[test]
+fn file_identity_survives_writes_and_renames() {
+    on_both_disks("identity", |disk, dir| {
+        let file = disk.open(&dir.join("a"), OpenMode::Create).unwrap();
+        let identity = file.identity();
+        file.write_all_at(&[b"data"], 0).unwrap();
+        disk.rename(&dir.join("a"), &dir.join("b")).unwrap();
+        assert_eq!(disk.open(&dir.join("b"), OpenMode::Read).unwrap().identity(), identity);
+    });
+}
+
+#[test]
 fn file_supports_concurrent_writes() {
     on_both_disks("threads", |disk, dir| {
         let path = dir.join("a");
