@@ -35,6 +35,15 @@ pub struct WriteBatch {
     pub send_after_flush: Vec<OutgoingMessage>,
 }
 
+impl WriteBatch {
+    /// Returns the offset from which this batch replaces or extends the log, or `None` if it leaves the log unchanged.
+    /// A crash during the write can leave a log that ends anywhere from this offset on.
+    pub fn first_changed_offset(&self) -> Option<Offset> {
+        let after_snapshot = self.snapshot.as_ref().map(|snapshot| snapshot.offset + 1);
+        after_snapshot.or(self.entries.first().map(|entry| entry.offset))
+    }
+}
+
 /// The I/O and other work that the Raft state machine hands to its caller, as returned by [`Engine::effects`].
 #[derive(Debug, Default)]
 pub struct Effects {

@@ -4,12 +4,14 @@
 //! send, [`WriteBatch`]es to flush and committed [`LogEntry`]s to apply. This crate performs no I/O and never reads a
 //! clock or a source of entropy.
 //!
-//! Safety depends on three rules that the caller must follow. The tests in `tests/simulation` show how a quorum fails
+//! Safety depends on four rules that the caller must follow. The tests in `tests/simulation` show how a quorum fails
 //! if they are broken.
 //!
 //! - Flush write batches in the order in which the engine returns them.
 //! - Call [`Engine::on_write_durable`] only after the batch is durable.
 //! - Send the messages in [`WriteBatch::send_after_flush`] only after the batch is durable.
+//! - Never start a member that may have lost durable entries or its vote. Remove it from the quorum, and add the node
+//!   again under a new member ID (decision 0045).
 //!
 //! This is the only crate that depends on raft-rs (the `raft` crate). raft-rs counts from 1 and Kafka counts from 0, so
 //! a Raft index is an offset plus one, and a Raft term is a leader epoch plus one.

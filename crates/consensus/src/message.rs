@@ -2,6 +2,7 @@
 //! it can add fields compatibly.
 
 use bytes::Bytes;
+use chronik_protocol::types::Offset;
 use prost::Message as _;
 use raft::eraftpb::{self, Entry, MessageType};
 
@@ -23,10 +24,13 @@ pub enum MessageError {
     /// The leader's heartbeat refers to entries that this node acknowledged but no longer has. The node may also have
     /// lost its votes, so it must stop participating in the quorum.
     #[error(
-        "this node's metadata log is missing entries that it previously acknowledged to the leader: its data \
-         directory is an outdated copy, or its disk lost flushed writes"
+        "this node's metadata log is missing entries that it previously acknowledged to the leader, up to offset \
+         {log_end}: its disk was rolled back, or lost flushed writes"
     )]
-    LostAcknowledgedEntries,
+    LostAcknowledgedEntries {
+        /// An end offset that this node's log once reached.
+        log_end: Offset,
+    },
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -12,7 +12,7 @@ use raft::{INVALID_ID, Raft, StateRole};
 use crate::fault_injection::{Fault, is_injected};
 use crate::message::MessageError;
 use crate::store::{Store, members_of, snapshot_of, value_of};
-use crate::types::EngineOptions;
+use crate::types::{EngineOptions, offset};
 
 /// The highest accepted log index. Offsets that are derived from it cannot overflow.
 const MAX_INDEX: u64 = 1 << 62;
@@ -125,7 +125,10 @@ impl LostEntriesDetector {
         } else if tick != self.last_tick {
             (self.count, self.last_tick) = (self.count.saturating_add(1), tick);
         }
-        if self.count >= HEARTBEATS_UNTIL_LOST { Err(MessageError::LostAcknowledgedEntries) } else { Ok(is_consistent) }
+        if self.count >= HEARTBEATS_UNTIL_LOST {
+            return Err(MessageError::LostAcknowledgedEntries { log_end: offset(message.commit) + 1 });
+        }
+        Ok(is_consistent)
     }
 }
 

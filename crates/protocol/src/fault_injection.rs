@@ -22,17 +22,20 @@ pub enum Fault {
     TombstonesRemovedEarly,
     /// A follower keeps records that it replicated before the leader removed tombstones that the follower lacks.
     OutdatedStrayReused,
+    /// A voter that may have lost metadata log entries votes and campaigns as usual.
+    LossyVoterVotes,
 }
 
 impl Fault {
     /// All faults that can be injected.
-    pub const ALL: [Fault; 6] = [
+    pub const ALL: [Fault; 7] = [
         Fault::ProducersUnknownToNewLeader,
         Fault::DeletedTopicLogReused,
         Fault::ElectionIgnoresLogs,
         Fault::IncompleteReplicaLeads,
         Fault::TombstonesRemovedEarly,
         Fault::OutdatedStrayReused,
+        Fault::LossyVoterVotes,
     ];
 }
 

@@ -27,6 +27,7 @@
 //!     controller: None,
 //!     visible_nodes: Default::default(),
 //!     quorum: None,
+//!     is_copy: false,
 //! };
 //! let action = |response| decide(&node(1, None), false, &[("broker-2:9092".to_owned(), response)]);
 //!

@@ -41,6 +41,9 @@ pub struct DiscoveryInfo {
     /// The node's view of the metadata quorum. `None` if the node is standalone or does not know the membership yet.
     #[serde(default)]
     pub quorum: Option<QuorumView>,
+    /// Whether the node is starting on a copy of its metadata log, which may be outdated.
+    #[serde(default)]
+    pub is_copy: bool,
 }
 
 /// The quorum membership according to one member's metadata image. Of two views, the one with the greater (`epoch`,
@@ -59,6 +62,9 @@ pub struct QuorumView {
     /// The host and port of each voter.
     #[serde(default)]
     pub voter_addresses: Vec<(String, u16)>,
+    /// The directory ID of each member, and an end offset that its log must have reached if it has finished joining.
+    #[serde(default)]
+    pub min_log_ends: Vec<(Uuid, Offset)>,
 }
 
 impl QuorumView {
@@ -68,12 +74,19 @@ impl QuorumView {
         let own_member = image.quorum().find(|member| member.directory_id.uuid() == directory_id);
         let voters = image.quorum().filter(|member| member.role == QuorumMember::VOTER);
         let address = |voter: &QuorumMember| Some((voter.host.clone(), voter.port.try_into().ok()?));
+        let min_log_end = |member: &QuorumMember| {
+            // A broker is unfenced after its registration only if it has applied that registration.
+            let broker = image.broker(member.node_id);
+            let unfenced = broker.filter(|broker| !broker.fenced && broker.state_change_offset > broker.epoch);
+            (member.directory_id.uuid(), unfenced.map_or(0, |broker| broker.epoch + 1).max(member.member_id as Offset))
+        };
         Some(QuorumView {
             epoch: image.epoch(),
             offset: image.offset(),
             members: image.quorum().map(|member| member.member_id).collect(),
             own_id: own_member.map(|member| member.member_id),
             voter_addresses: voters.filter_map(address).collect(),
+            min_log_ends: image.quorum().map(min_log_end).collect(),
         })
     }
 }
@@ -145,10 +158,37 @@ pub fn detect_removal(
     ))
 }
 
-/// Returns whether any responding quorum member of the cluster `cluster_id` knows of an active controller.
-pub fn has_controller(cluster_id: &str, responses: &[(String, Option<DiscoveryInfo>)]) -> bool {
-    responses_from_cluster(Some(cluster_id), responses)
-        .any(|response| response.controller.is_some() && response.quorum.is_some())
+/// Returns the highest end offset that, according to a peer, this member's log has reached. If the log is shorter, the
+/// node's disk was rolled back.
+pub fn min_log_end(own: &DiscoveryInfo, responses: &[(String, Option<DiscoveryInfo>)]) -> Offset {
+    let views = responses_from_cluster(own.cluster_id.as_deref(), responses).filter_map(|info| info.quorum.as_ref());
+    let ends = views.flat_map(|view| &view.min_log_ends).filter(|(directory_id, _)| *directory_id == own.directory_id);
+    ends.map(|(_, log_end)| *log_end).max().unwrap_or(0)
+}
+
+/// Returns whether at least half of the voters in `image` are starting on copies of their logs, and a majority
+/// responds.
+///
+/// The other voters can then never elect a controller from which the copies could be refetched. This happens if the
+/// operator has moved or restored the whole cluster, so the nodes use their copies (decision 0045).
+pub fn is_cluster_copied(own: &DiscoveryInfo, image: &Image, responses: &[(String, Option<DiscoveryInfo>)]) -> bool {
+    let nodes: Vec<_> = responses_from_cluster(own.cluster_id.as_deref(), responses).collect();
+    let info_of = |voter: &QuorumMember| {
+        std::iter::once(own).chain(nodes.iter().copied()).find(|info| info.directory_id == voter.directory_id.uuid())
+    };
+    let voters: Vec<_> = image.quorum().filter(|member| member.role == QuorumMember::VOTER).map(info_of).collect();
+    let has_more_voters = |view: &QuorumView| view.offset > image.offset() && view.voter_addresses.len() > voters.len();
+    2 * voters.iter().flatten().count() > voters.len()
+        && 2 * voters.iter().flatten().filter(|info| info.is_copy).count() >= voters.len()
+        && !nodes.iter().filter_map(|info| info.quorum.as_ref()).any(has_more_voters)
+}
+
+/// Returns whether any responding member of this node's cluster knows of an active controller on another node. An
+/// observer keeps reporting its last controller, which may be this node.
+pub fn has_controller(own: &DiscoveryInfo, responses: &[(String, Option<DiscoveryInfo>)]) -> bool {
+    responses_from_cluster(own.cluster_id.as_deref(), responses).any(|response| {
+        response.quorum.is_some() && response.controller.as_ref().is_some_and(|address| *address != own.address)
+    })
 }
 
 /// Returns whether this node must assume that other brokers have taken over its partitions. Call this after a long time
@@ -302,7 +342,7 @@ pub fn decode_join_response(response: &[u8]) -> Option<Result<Result<JoinedQuoru
 #[cfg(test)]
 mod tests {
     use chronik_metadata::Record;
-    use chronik_metadata::record::ClusterCreated;
+    use chronik_metadata::record::{ClusterCreated, RegisterBroker};
 
     use super::*;
 
@@ -319,6 +359,7 @@ mod tests {
             controller: None,
             visible_nodes: visible_nodes.iter().copied().map(directory).collect(),
             quorum: None,
+            is_copy: false,
         }
     }
 
@@ -415,6 +456,65 @@ mod tests {
         for view in [quorum(4, 8, &[1]), quorum(3, 12, &[1]), quorum(5, 12, &[1, 2]), None] {
             assert_eq!(removal_reported_by("c", view), None);
         }
+    }
+
+    /// Returns an image in which nodes 1 to `voters` are voters, with member IDs of ten times their node IDs.
+    fn image_with_voters(voters: u8) -> Image {
+        let voter = |id: u8| {
+            Record::QuorumMember(QuorumMember {
+                member_id: 10 * u64::from(id),
+                node_id: id.into(),
+                directory_id: Uuid::from_u128(id.into()).into(),
+                role: QuorumMember::VOTER,
+                ..QuorumMember::default()
+            })
+        };
+        let mut image = Image::default();
+        image.apply(10 * Offset::from(voters) - 1, 1, &(1..=voters).map(voter).collect::<Vec<_>>());
+        image
+    }
+
+    /// Returns the response of node 2 when it runs with the metadata in `image`.
+    fn running_with(image: &Image) -> DiscoveryInfo {
+        DiscoveryInfo { quorum: QuorumView::from_image(image, Uuid::from_u128(2)), ..node(2, Some("c"), &[]) }
+    }
+
+    #[test]
+    fn peer_knows_that_a_member_has_applied_its_admission_and_its_registration() {
+        let reported = |fenced, state_change_offset| {
+            let broker =
+                RegisterBroker { broker_id: 1, broker_epoch: 50, fenced, state_change_offset, ..Default::default() };
+            let mut image = image_with_voters(3);
+            image.apply(state_change_offset, 1, &[Record::RegisterBroker(broker)]);
+            let response = DiscoveryInfo::decode(&running_with(&image).encode());
+            min_log_end(&node(1, Some("c"), &[]), &[("n2".to_owned(), response)])
+        };
+        // A controller registers its own broker as unfenced, and the followers can commit that entry without it.
+        assert_eq!([reported(true, 50), reported(false, 50), reported(false, 51)], [10, 10, 51]);
+    }
+
+    #[test]
+    fn report_that_this_node_is_the_controller_is_ignored() {
+        let is_reported = |host: &str| {
+            let controller = Some((host.to_owned(), 9092));
+            let response = DiscoveryInfo { controller, ..running_with(&image_with_voters(1)) };
+            has_controller(&node(1, Some("c"), &[]), &[("n2".to_owned(), Some(response))])
+        };
+        assert_eq!(["h1", "h3"].map(is_reported), [false, true]);
+    }
+
+    #[test]
+    fn copies_are_used_only_if_the_other_voters_are_not_a_majority() {
+        let intact = |id| node(id, Some("c"), &[]);
+        let copy = |id| DiscoveryInfo { is_copy: true, ..intact(id) };
+        let is_copied = |voters, others: &[DiscoveryInfo]| {
+            let responses: Vec<_> = others.iter().map(|info| (String::new(), Some(info.clone()))).collect();
+            is_cluster_copied(&copy(1), &image_with_voters(voters), &responses)
+        };
+        assert!(is_copied(1, &[]) && is_copied(2, &[intact(2)]) && is_copied(3, &[copy(2)]));
+        assert!(!is_copied(2, &[]) && !is_copied(3, &[copy(1), intact(2), intact(3), copy(4)]));
+        assert!(!is_copied(5, &[copy(2), intact(3), intact(4)]));
+        assert!(!is_copied(2, &[running_with(&image_with_voters(3))]), "the copy is older than the third voter");
     }
 
     #[test]

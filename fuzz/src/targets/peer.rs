@@ -74,7 +74,9 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
             members: [1, 7].into(),
             own_id: Some(7),
             voter_addresses: vec![("host".to_owned(), 9092)],
+            min_log_ends: vec![(chronik_protocol::Uuid::from_u128(5), 7)],
         }),
+        is_copy: false,
     };
     let other_seeds =
         [b"\x01\0\0\0\x07\0\0\0\x07yes\0\0\0\x04\0\0\0\x08".to_vec(), [b"\x02", &info.encode()[..]].concat(), vec![3]];

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use chronik_config::HostPort;
 use chronik_env::Env;
 use chronik_env::fs::{self, DirLock, Disk, OpenMode};
 use chronik_env::sync_timer::SyncTimer;
@@ -17,6 +18,7 @@ use tokio::sync::watch;
 use tracing::{error, info, warn};
 
 use crate::directory::disk_health::DiskHealth;
+use crate::directory::members_file;
 use crate::directory::unclean::UncleanTracker;
 
 const META_PROPERTIES: &str = "meta.properties";
@@ -33,7 +35,7 @@ const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 const CLEAN_SHUTDOWN_PREFIX: &str = "{\"version\":0,\"brokerEpoch\":";
 /// Version of the data directory layout that this build writes. A directory with a higher version is refused, and one
 /// with a lower version is upgraded. Version 1 has an older metadata log format, which the `quorum` crate can still
-/// read.
+/// read. An upgrade must also update the copy of `meta.properties` in `quorum-members`, which takes precedence.
 const FORMAT: u32 = 2;
 const MAX_META_BYTES: u64 = 64 * 1024;
 const MAX_CLUSTER_ID_BYTES: usize = 255;
@@ -144,6 +146,8 @@ pub(crate) struct DataDir {
     env: Env,
     path: PathBuf,
     identity: ArcSwap<Identity>,
+    /// The addresses in the `quorum-members` file.
+    member_addresses: ArcSwap<Vec<HostPort>>,
     /// The layout version that the directory had when it was opened.
     format: u32,
     /// The broker epoch in the clean shutdown marker, which is -1 if the marker has none, or `None` if the broker's
@@ -172,6 +176,7 @@ impl DataDir {
         let lock_file = path.join(LOCK);
         let was_locked = env.disk.exists(&lock_file).map_err(io)?;
         let lock = env.disk.lock(path, LOCK).map_err(io)?.ok_or_else(|| DataDirError::Locked { dir: dir.clone() })?;
+        let member_addresses = members_file::restore(&*env.disk, path, &path.join(META_PROPERTIES)).map_err(io)?;
         let (identity, format) = match read_identity(&*env.disk, path)? {
             Some((found, format)) => {
                 if let Some(configured) = cluster_id.filter(|configured| *configured != found.cluster_id) {
@@ -209,6 +214,7 @@ impl DataDir {
             env,
             path: path.to_owned(),
             identity: ArcSwap::from_pointee(identity),
+            member_addresses: ArcSwap::from_pointee(member_addresses),
             format,
             clean_epoch,
             unclean,
@@ -248,6 +254,21 @@ impl DataDir {
         let io = |source| DataDirError::Io { dir: self.path.display().to_string(), source };
         write_identity(&*self.env.disk, &self.path, &identity).map_err(io)?;
         self.identity.store(Arc::new(identity));
+        Ok(())
+    }
+
+    /// Returns the last stored addresses of the quorum members, including this node's.
+    pub(crate) fn member_addresses(&self) -> Arc<Vec<HostPort>> {
+        self.member_addresses.load_full()
+    }
+
+    /// Stores the addresses of the quorum members, if they have changed, together with a copy of `meta.properties`.
+    /// Blocks the calling thread.
+    pub(crate) fn store_member_addresses(&self, addresses: Vec<HostPort>) -> io::Result<()> {
+        if *self.member_addresses() != addresses {
+            members_file::write(&*self.env.disk, &self.path, &encode_identity(&self.identity()), &addresses)?;
+            self.member_addresses.store(Arc::new(addresses));
+        }
         Ok(())
     }
 
@@ -461,12 +482,15 @@ fn initialize(env: &Env, path: &Path, node_id: i32, cluster_id: Option<&str>) ->
 }
 
 fn write_identity(disk: &dyn Disk, path: &Path, identity: &Identity) -> io::Result<()> {
+    fs::replace_file(disk, &path.join(META_PROPERTIES), encode_identity(identity).as_bytes())
+}
+
+fn encode_identity(identity: &Identity) -> String {
     let Identity { cluster_id, node_id, directory_id } = identity;
     let directory_id = encode_id(*directory_id);
-    let text = format!(
+    format!(
         "version=1\ncluster.id={cluster_id}\nnode.id={node_id}\ndirectory.id={directory_id}\nchronik.format={FORMAT}\n"
-    );
-    fs::replace_file(disk, &path.join(META_PROPERTIES), text.as_bytes())
+    )
 }
 
 /// Reads the identity and layout version from `meta.properties`. Returns `None` if the file does not exist.

@@ -6,6 +6,7 @@ mod checkpoints;
 mod data_dir;
 mod disk_health;
 mod log_dirs;
+mod members_file;
 mod strays;
 mod unclean;
 

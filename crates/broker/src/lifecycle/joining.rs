@@ -11,6 +11,7 @@ use chronik_metadata::error::JoinQuorumError;
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::{JoinQuorum, JoinedQuorum};
 use chronik_protocol::Uuid;
+use chronik_protocol::types::Offset;
 use chronik_quorum::OpenedLog;
 use chronik_quorum::membership::{self, DiscoveryInfo, FormationAction};
 use tokio::time::{Instant, sleep};
@@ -43,6 +44,9 @@ pub(crate) struct JoiningNode {
     pub(crate) address: HostPort,
     /// Addresses of the nodes to contact, from `--join` or the quorum settings.
     pub(crate) seeds: Vec<HostPort>,
+    /// Addresses through which this node can fetch the metadata log again: `seeds` and the last known quorum members.
+    /// Empty if the node must use the log that it has.
+    pub(crate) rejoin_addresses: Vec<HostPort>,
     /// Number of nodes, including this one, that responded when this node contacted the configured addresses to join.
     /// Startup waits for the cluster to reach this size. 0 if the node was already a member or is standalone.
     pub(crate) expected_nodes: usize,
@@ -78,6 +82,7 @@ impl JoiningNode {
             controller: None,
             visible_nodes: BTreeSet::new(),
             quorum: None,
+            is_copy: false,
         }
     }
 
@@ -124,7 +129,7 @@ impl JoiningNode {
 }
 
 /// Returns the addresses of all quorum members, as recorded in the metadata image.
-fn member_addresses(image: &Image) -> Vec<HostPort> {
+pub(super) fn member_addresses(image: &Image) -> Vec<HostPort> {
     let address =
         |member: &QuorumMember| Some(HostPort { host: member.host.clone(), port: member.port.try_into().ok()? });
     image.quorum().filter_map(address).collect()
@@ -136,6 +141,8 @@ pub(crate) enum Membership {
     Standalone,
     /// The node is a quorum member. `known_members` lists members that its local metadata image may not contain yet.
     Member { member_id: u64, known_members: Vec<QuorumMember> },
+    /// Another member knows that this node's metadata log once reached `log_end`, which it no longer does.
+    Outdated { log_end: Offset },
 }
 
 /// Determines whether this node runs standalone or as a quorum member, and joins the cluster if necessary. A node that
@@ -146,16 +153,17 @@ pub(crate) async fn resolve_membership(
     dir: &DataDir,
     peers: &Arc<Peers>,
 ) -> Result<Membership, StartError> {
-    if let Some(member) = node.member(opened.image()) {
-        let member_id = member.member_id;
-        announce_member(node, member_id, opened.image(), peers).await?;
-        return Ok(Membership::Member { member_id, known_members: Vec::new() });
+    if let Some(member) = node.member(opened.image()).filter(|_| !opened.is_joining()) {
+        return resume_membership(node, member.member_id, opened, peers).await;
     }
     // If the local metadata says that this node was removed from the cluster, startup fails, but only if the node has
-    // run as a broker before. Otherwise the node may have crashed while joining, before its copy of the metadata was up
-    // to date, so it may try to join again.
-    if let Some(reason) = node.removal_reason(opened.image()).filter(|_| node.has_served) {
+    // run as a broker on that metadata. Otherwise the node may have crashed while joining, before its copy of the
+    // metadata was up to date, so it may try to join again.
+    if let Some(reason) = node.removal_reason(opened.image()).filter(|_| node.has_served && !opened.is_joining()) {
         return Err(StartError::RemovedFromCluster(reason));
+    }
+    if !node.rejoin_addresses.is_empty() {
+        node.seeds = node.rejoin_addresses.clone();
     }
     if node.seeds.is_empty() && !opened.had_quorum() {
         return bootstrap_cluster(node, dir, &[]);
@@ -191,16 +199,17 @@ const WRONG_CLUSTER_HINT: &str = ". List only nodes of this node's own cluster i
      start with an empty data directory";
 
 /// Announces this quorum member's current address to the other members and learns theirs, because any address may have
-/// changed while this node was offline.
+/// changed while this node was offline. Returns [`Membership::Outdated`] instead if another member reveals a rollback.
 ///
 /// Fails if another process runs on a copy of this data directory, if this node was removed from the cluster, or if the
 /// nodes that it is configured to join belong to a different cluster.
-async fn announce_member(
+async fn resume_membership(
     node: &JoiningNode,
     member_id: u64,
-    image: &Image,
+    opened: &OpenedLog,
     peers: &Arc<Peers>,
-) -> Result<(), StartError> {
+) -> Result<Membership, StartError> {
+    let image = opened.image();
     let own_info = node.discovery_info(image.cluster_id());
     peers.set_discovery_info(own_info.clone());
     // The addresses to contact include this node's own previous address. If a running node answers there with the same
@@ -211,6 +220,10 @@ async fn announce_member(
     let responses = peers.discover(&all).await;
     if let Some(reason) = membership::detect_copied_directory(&own_info, &responses) {
         return Err(StartError::Cluster(reason));
+    }
+    let log_end = membership::min_log_end(&own_info, &responses);
+    if log_end > opened.log_end() && !node.rejoin_addresses.is_empty() {
+        return Ok(Membership::Outdated { log_end });
     }
     if let Some(reason) = membership::detect_removal(member_id, image, &responses) {
         return Err(StartError::RemovedFromCluster(reason));
@@ -226,7 +239,7 @@ async fn announce_member(
         None => {}
     }
     peers.announce(&all).await;
-    Ok(())
+    Ok(Membership::Member { member_id, known_members: Vec::new() })
 }
 
 async fn discover_and_join(

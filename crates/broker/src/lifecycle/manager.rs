@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use chronik_env::Env;
+use chronik_env::task::{Pool, blocking_on};
 use chronik_metadata::Image;
 use chronik_metadata::error::HeartbeatError;
 use chronik_metadata::record::QuorumMember;
@@ -14,7 +15,7 @@ use chronik_quorum::ControllerHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info, warn};
 
-use super::joining::JoiningNode;
+use super::joining::{JoiningNode, member_addresses};
 use crate::directory::DataDir;
 use crate::partitions::Partitions;
 use crate::peers::Peers;
@@ -33,6 +34,8 @@ const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_CONTROLLER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval at which the broker looks at whether its heartbeats are being answered.
 const CONTACT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Backoff after the addresses of the quorum members could not be stored.
+const STORE_RETRY_BACKOFF: Duration = Duration::from_secs(10);
 
 /// Manager of this broker's session with the controller, like Kafka's `BrokerLifecycleManager`.
 pub(crate) struct BrokerLifecycle {
@@ -76,7 +79,7 @@ impl BrokerLifecycle {
                 // a quorum member.
                 let _ = lifecycle.controller.subscribe().wait_for(|image| lifecycle.node.is_member(image)).await;
                 let (heartbeats, reports) = (lifecycle.send_heartbeats(), lifecycle.report_logs());
-                tokio::join!(biased; heartbeats, lifecycle.watch_for_isolation(), reports);
+                tokio::join!(biased; heartbeats, lifecycle.watch_for_isolation(), reports, lifecycle.store_members());
             };
             tokio::join!(biased; lifecycle.watch_for_removal(), run);
         };
@@ -112,6 +115,23 @@ impl BrokerLifecycle {
                 _ = images.wait_for(needs_heartbeat) => {}
                 Ok(()) = disk.changed() => {}
                 () = sleep(delay.saturating_sub(HEARTBEAT_RETRY_INTERVAL)) => {}
+            }
+        }
+    }
+
+    /// Keeps the addresses of the quorum members on disk, so that this node can rejoin if it loses its metadata log.
+    async fn store_members(&self) {
+        let mut images = self.controller.subscribe();
+        loop {
+            let (dir, image) = (self.dir.clone(), self.controller.image());
+            let (addresses, members): (_, Vec<_>) = (member_addresses(&image), image.quorum().cloned().collect());
+            drop(image);
+            let stored = blocking_on(&*self.env.tasks, Pool::Background, move || dir.store_member_addresses(addresses));
+            if let Some(Err(error)) = stored.await {
+                warn!(%error, "cannot write the quorum-members file; retrying");
+                sleep(STORE_RETRY_BACKOFF).await;
+            } else if images.wait_for(|image| !image.quorum().eq(&members)).await.is_err() {
+                return;
             }
         }
     }

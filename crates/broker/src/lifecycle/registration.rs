@@ -57,12 +57,12 @@ impl Registration {
     /// Registers this broker as `node_id`. The registration is in the local metadata image on return. Retries for up to
     /// `max_wait` while there is no active controller or the session of an earlier process has not expired.
     pub(crate) async fn register(
-        self,
+        &self,
         node_id: BrokerId,
         controller: &ControllerHandle,
         max_wait: Duration,
     ) -> Result<BrokerEpochs, StartError> {
-        let request = RegisterBroker { broker_id: node_id, ..self.0 };
+        let request = RegisterBroker { broker_id: node_id, ..self.0.clone() };
         let deadline = Instant::now() + max_wait;
         loop {
             let replaces = controller.image().broker(node_id).map_or(-1, |broker| broker.epoch);

@@ -82,6 +82,7 @@ mod tests {
             controller: None,
             visible_nodes: [].into(),
             quorum: Some(QuorumView { offset: 100, own_id: Some(7), ..QuorumView::default() }),
+            is_copy: false,
         });
         let mut host_at = |offset, host: &str| {
             let member =

@@ -14,9 +14,10 @@ mod resolver;
 use std::collections::HashMap;
 use std::io;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use chronik_config::{BrokerConfig, HostPort, InterBrokerConfig};
 use chronik_env::Env;
@@ -99,8 +100,8 @@ pub(crate) struct Peers {
     discovery_info: watch::Sender<Option<DiscoveryInfo>>,
     /// The locally stored metadata, which is used until `log` has caught up. `None` until startup has loaded it.
     stored_image: watch::Sender<Option<Arc<Image>>>,
-    log: OnceLock<Arc<LocalLog>>,
-    controller: OnceLock<ControllerHandle>,
+    log: ArcSwapOption<LocalLog>,
+    controller: ArcSwapOption<ControllerHandle>,
     incoming: Mutex<Reassembler>,
     links: Mutex<HashMap<HostPort, Links>>,
     /// Maps each sending node's link ID to the highest connection sequence number seen in its controller requests. The
@@ -135,7 +136,7 @@ impl Peers {
                 (Dialer::new(env, config, &resolver, brokers)?, Some(config.listeners[brokers.index].name.clone()))
             }
         };
-        let (log, controller) = (OnceLock::new(), OnceLock::new());
+        let (log, controller) = (ArcSwapOption::empty(), ArcSwapOption::empty());
         Ok(Arc::new_cyclic(|weak_self| Peers {
             env: env.clone(),
             resolver,
@@ -169,7 +170,7 @@ impl Peers {
     pub(crate) async fn connect(&self, broker: BrokerId) -> io::Result<Connection> {
         let (dialer, listener) = &self.broker_dialer;
         let address = match listener {
-            Some(listener) => self.log.get().and_then(|log| endpoint(&log.image(), broker, listener)),
+            Some(listener) => self.log.load_full().and_then(|log| endpoint(&log.image(), broker, listener)),
             None => self.address_of(broker),
         };
         let address = address.ok_or(io::ErrorKind::AddrNotAvailable)?;
@@ -192,7 +193,7 @@ impl Peers {
     pub(crate) fn acl_image(&self) -> Arc<Image> {
         let stored = self.stored_image.borrow().clone().unwrap_or_default();
         let is_newer = |image: &Arc<Image>| (image.epoch(), image.offset()) >= (stored.epoch(), stored.offset());
-        let Some(latest) = self.log.get().map(|log| log.image()).filter(is_newer) else { return stored };
+        let Some(latest) = self.log.load_full().map(|log| log.image()).filter(is_newer) else { return stored };
         if stored.offset() >= 0 {
             self.set_stored_image(Image::default());
         }
@@ -223,11 +224,11 @@ impl Peers {
         self.discovery_info.send_replace(Some(info));
     }
 
-    /// Starts routing incoming Raft messages to `log` and forwarded requests to `controller`.
+    /// Starts routing incoming Raft messages to `log` and forwarded requests to `controller`. Startup calls this
+    /// again if it replaces a log that has lost entries.
     pub(crate) fn set_log(self: &Arc<Self>, log: Arc<LocalLog>, controller: ControllerHandle) {
-        // Setting these cells cannot fail, because this function is called only once: a broker has one metadata log and
-        // one controller handle.
-        let _ = (self.log.set(log.clone()), self.controller.set(controller));
+        self.log.store(Some(log.clone()));
+        self.controller.store(Some(Arc::new(controller)));
         self.env.tasks.spawn_control(Box::pin(self.clone().poll_while_unreachable(log.clone())));
         self.env.tasks.spawn_control(Box::pin(self.clone().prefetch_addresses(log)));
     }
@@ -274,7 +275,7 @@ impl Peers {
                 Err("rejected a stale forwarded request: the sender has since opened a newer connection".to_owned())
             }
             PeerRequestType::Controller => {
-                match self.controller.get().and_then(|controller| controller.serve(&request.body)) {
+                match self.controller.load_full().and_then(|controller| controller.serve(&request.body)) {
                     Some(response) => return Box::pin(async move { Ok(response.await) }),
                     None => Err(
                         "cannot handle a forwarded controller request: the request type is unknown, or this node is \
@@ -302,7 +303,7 @@ impl Peers {
             PeerRequestType::Chunk => self.incoming.lock().add(&Chunk::decode(body).map_err(|e| e.to_string())?)?,
             _ => Some(body),
         };
-        if let Some((log, message)) = self.log.get().zip(message) {
+        if let Some((log, message)) = self.log.load_full().zip(message) {
             log.receive(message);
         }
         Ok(())
@@ -319,13 +320,13 @@ impl Peers {
     }
 
     fn address(&self, member: &QuorumMember) -> HostPort {
-        let image_offset = self.log.get().map_or(-1, |log| log.image().offset());
+        let image_offset = self.log.load_full().map_or(-1, |log| log.image().offset());
         self.reported_addresses.lock().of(member, image_offset)
     }
 
     /// Returns the address of the quorum member with the given node ID, or `None` if there is no such member.
     pub(crate) fn address_of(&self, node_id: BrokerId) -> Option<HostPort> {
-        let image = self.log.get()?.image();
+        let image = self.log.load_full()?.image();
         image.quorum().find(|member| member.node_id == node_id).map(|member| self.address(member))
     }
 
@@ -337,12 +338,12 @@ impl Peers {
     /// Returns this node's current identity and cluster state, or `None` until startup has determined them.
     fn own_info(&self) -> Option<DiscoveryInfo> {
         let info = self.discovery_info.borrow().clone()?;
-        let controller = self.log.get().and_then(|log| log.leader().controller);
+        let controller = self.log.load_full().and_then(|log| log.leader().controller);
         let controller = match controller {
             Some(id) if id == info.node_id => Some(info.address.clone()),
             id => id.and_then(|id| self.address_of(id)).map(|address| (address.host, address.port)),
         };
-        let quorum = self.log.get().and_then(|log| QuorumView::from_image(&log.image(), info.directory_id));
+        let quorum = self.log.load_full().and_then(|log| QuorumView::from_image(&log.image(), info.directory_id));
         Some(DiscoveryInfo { controller, quorum, ..info })
     }
 
@@ -474,7 +475,7 @@ impl raft::Peers for Peers {
             // Raft messages are one-way, so the response is discarded.
             return drop(self.send_raft(&route, PeerRequestType::Raft, message.bytes));
         }
-        let Some((peers, log)) = self.weak_self.upgrade().zip(self.log.get().cloned()) else { return };
+        let Some((peers, log)) = self.weak_self.upgrade().zip(self.log.load_full()) else { return };
         self.env.tasks.spawn_control(Box::pin(async move {
             log.on_snapshot_sent(message.to, peers.send_snapshot(&route, &message.bytes).await);
         }));

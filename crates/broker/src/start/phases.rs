@@ -119,14 +119,31 @@ impl Node {
         let Node { network, dir, checkpoints, addresses, .. } = self;
         let registration = Registration::new(&network.env, config, dir.identity().directory_id, addresses);
         let incarnation_id = registration.incarnation_id();
-        let started =
-            metadata::open(&network.env, config, dir, checkpoints, &network.peers, addresses, incarnation_id).await?;
-        network.settings.set_node_id(started.node.node_id);
         // After a crash, the controller may need a session timeout to fence the previous process.
         let timeout_ms = config.initial_broker_registration_timeout_ms.max(2 * config.broker_session_timeout_ms);
         let timeout = Duration::from_millis(timeout_ms);
-        let epochs = registration.register(started.node.node_id, &started.controller, timeout).await?;
-        Ok((started, epochs))
+        loop {
+            let started =
+                metadata::open(&network.env, config, dir, checkpoints, &network.peers, addresses, incarnation_id)
+                    .await?;
+            network.settings.set_node_id(started.node.node_id);
+            // The leader does not resend entries that this node has acknowledged, so a node that has lost them without
+            // noticing cannot finish registering.
+            let can_rejoin = !started.node.rejoin_addresses.is_empty();
+            let node_id = started.node.node_id;
+            let epochs = tokio::select! {
+                biased;
+                () = started.log.wait_for_lost_entries(), if can_rejoin => None,
+                registered = registration.register(node_id, &started.controller, timeout) => Some(registered?),
+            };
+            if let Some(epochs) = epochs {
+                // The quorum has accepted this node's log, so the node no longer reports that the log is a copy.
+                network.peers.set_discovery_info(started.node.discovery_info(Some(dir.identity().cluster_id.as_str())));
+                return Ok((started, epochs));
+            }
+            // Closing the log records the loss, so the next attempt replaces the log.
+            started.controller.shutdown().await;
+        }
     }
 
     /// Creates the broker's components and connects them to each other. It starts no tasks.

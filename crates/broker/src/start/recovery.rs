@@ -241,6 +241,7 @@ mod tests {
             controller: controller.map(|host| (host.to_owned(), 9092)),
             visible_nodes: Default::default(),
             quorum: Some(QuorumView { epoch, offset, members: [1, 2, 3].into(), ..QuorumView::default() }),
+            is_copy: false,
         }
     }
 

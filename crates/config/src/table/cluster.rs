@@ -105,7 +105,8 @@ pub(super) const KEYS: &[Key] = &[
         "Lets the broker start even though its metadata log has lost records that had been flushed. Set it to the \
          offset at which the log now ends. The lost metadata changes are discarded. If a topic is missing from the \
          remaining metadata, its partitions are moved aside, and `chronik topic restore` can restore them. With -1, \
-         the broker does not start from such a log.").is(Extension),
+         the broker does not start from such a log. A cluster node with this setting votes with the log that it has, \
+         instead of fetching the metadata from the other nodes.").is(Extension),
     broker("metadata.log.dir", String, None, Any, High, ReadOnly,
         "Directory for the metadata log, if it should be separate from the data directory."),
     broker("metadata.log.max.record.bytes.between.snapshots", Long, Some("20971520"), AtLeast(1), High, ReadOnly,

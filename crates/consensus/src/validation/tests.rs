@@ -120,5 +120,5 @@ fn only_repeated_heartbeats_prove_lost_entries() {
         receive(&mut engine, MessageType::MsgHeartbeat, heartbeat)
     });
     assert!(results[..7].iter().all(Result::is_ok), "{results:?}");
-    assert_eq!(results[7], Err(MessageError::LostAcknowledgedEntries));
+    assert_eq!(results[7], Err(MessageError::LostAcknowledgedEntries { log_end: 9 }));
 }

@@ -10,6 +10,7 @@ use chronik_env::task::{Pool, blocking_on};
 use super::local::snapshots::{self, SnapshotId};
 use super::local::{LocalOptions, LogLocation, SinceSnapshot};
 use super::published::PublishedState;
+use super::raft::quorum_state::QuorumStateFile;
 
 /// The result of a job on a blocking pool, or `None` if no such job is running.
 pub(crate) type JobSlot<T> = Option<BoxFuture<'static, Option<T>>>;
@@ -18,6 +19,7 @@ pub(crate) type JobSlot<T> = Option<BoxFuture<'static, Option<T>>>;
 pub(crate) struct LogContext {
     pub env: Env,
     pub location: LogLocation,
+    pub state_file: QuorumStateFile,
     pub options: LocalOptions,
     pub published: Arc<PublishedState>,
     /// The amount of log written since the latest snapshot was started.

@@ -1,11 +1,12 @@
 //! The state that the metadata log task publishes to its readers, in both standalone and quorum mode.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use chronik_metadata::Image;
 use chronik_metadata::image::Fingerprint;
+use chronik_protocol::types::Offset;
 use chronik_storage::LogReader;
 use tokio::sync::watch;
 
@@ -26,6 +27,7 @@ pub(crate) struct PublishedState {
     /// The offset and hash of a recent metadata image; see [`crate::MetadataLog::fingerprint`].
     fingerprint: ArcSwapOption<Fingerprint>,
     failed: AtomicBool,
+    lost_log_end: OnceLock<Offset>,
     /// The lowest number of free bytes seen when a write failed on a full disk, or `u64::MAX` if no write has.
     disk_full_free_bytes: AtomicU64,
     reader: LogReader,
@@ -43,6 +45,7 @@ impl PublishedState {
             progress: ArcSwap::default(),
             fingerprint: ArcSwapOption::empty(),
             failed: AtomicBool::new(false),
+            lost_log_end: OnceLock::new(),
             disk_full_free_bytes: AtomicU64::new(u64::MAX),
             reader,
             metrics,
@@ -92,6 +95,16 @@ impl PublishedState {
 
     pub fn has_failed(&self) -> bool {
         self.failed.load(Ordering::Acquire)
+    }
+
+    /// Records that the log once reached `log_end` but no longer does. Call this before [`PublishedState::fail`].
+    pub fn set_lost_log_end(&self, log_end: Offset) {
+        // A failed log processes no more messages, so the value is set only once.
+        let _ = self.lost_log_end.set(log_end);
+    }
+
+    pub fn lost_log_end(&self) -> Option<Offset> {
+        self.lost_log_end.get().copied()
     }
 
     pub fn metrics(&self) -> &QuorumMetrics {

@@ -477,6 +477,20 @@ async fn forced_recovery_makes_survivor_the_only_voter() {
     cluster.wait_for_convergence(&names).await;
 }
 
+/// A node that rejoins replays entries that list its directory under its old member ID. If it restarts at that point,
+/// it must not take that ID.
+#[tokio::test(start_paused = true)]
+async fn member_is_joining_until_it_has_applied_its_own_admission() {
+    let cluster = TestCluster::new(7).await;
+    MEMBERS.into_iter().for_each(|id| cluster.crash(id, CrashMode::KeepNone));
+    let env = env_on(&cluster.disks[0]);
+    let open = || OpenedLog::open(&env, PathBuf::from(common::DATA_DIR), options(LastShutdown::Unclean));
+    let opened = open().await.expect("the log opens");
+    let log = opened.run(50, Vec::new(), Arc::new(common::NoPeers)).await.expect("no disk fault is injected");
+    with_timeout(log.close()).await;
+    assert!(open().await.expect("the log opens").is_joining());
+}
+
 /// Nodes lose power, become isolated and restart while consumer groups are written to the metadata log. In the end,
 /// every node must have every group whose write was acknowledged.
 #[tokio::test(start_paused = true)]

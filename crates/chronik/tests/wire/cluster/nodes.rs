@@ -261,22 +261,6 @@ impl Nodes {
         (status.code(), fs::read_to_string(&node.log).expect("node log should be readable"))
     }
 
-    /// Starts a node and waits until it is ready or has exited. Returns the exit status if it exited.
-    pub fn try_start(&mut self, id: i32) -> Option<ExitStatus> {
-        let settings = self.settings;
-        let node = self.node_mut(id);
-        node.start(settings);
-        let status = eventually(&format!("node {id} is ready or has exited"), || {
-            let status = node
-                .process
-                .as_mut()
-                .and_then(|process| process.try_wait().expect("waiting for the process should succeed"));
-            if status.is_some() || is_ready(node.http) { Ok(status) } else { Err("still starting".to_owned()) }
-        });
-        node.process.take_if(|_| status.is_some());
-        status
-    }
-
     /// Waits until all running nodes are ready.
     fn await_ready(&mut self) {
         eventually("every node is ready", || {

@@ -310,15 +310,8 @@ fn node_restored_from_old_copy_does_not_cause_data_loss() {
     nodes.kill(id);
     nodes.wipe(id);
     fs::rename(&old_copy, &data).expect("old copy should be restored");
-    // The restored data directory lacks metadata log entries that the node has already acknowledged. Only the
-    // controller that received those acknowledgments can detect the loss. If the controller has changed, the node just
-    // catches up.
-    if nodes.try_start(id).is_some() {
-        let log = nodes.log(id);
-        assert!(log.contains("its data directory is an outdated copy") && !log.contains("panicked"), "{log}");
-        fs::remove_dir_all(nodes.metadata_dir(id)).expect("metadata directory should be accessible");
-        nodes.start_all();
-    }
+    nodes.start_one(id);
+    assert!(nodes.log(id).contains("Moved the local metadata log aside"), "{}", nodes.log(id));
     topic.await_identical_replicas(&nodes, &expected);
 }
 
@@ -331,6 +324,8 @@ fn corrupt_metadata_is_replaced_only_if_a_controller_is_active() {
     let id = agreed_metadata(&nodes).controller_id;
     nodes.kill(id);
     corrupt_metadata(&nodes, id);
+    // A node remembers the addresses of the other members, so it needs no --join.
+    nodes.clear_flags();
     nodes.start_one(id);
     topic.await_identical_replicas(&nodes, &expected);
     assert!(nodes.metadata_dir(id).with_extension("damaged").exists());
@@ -341,8 +336,11 @@ fn corrupt_metadata_is_replaced_only_if_a_controller_is_active() {
     nodes.kill(id);
     nodes.kill(other);
     corrupt_metadata(&nodes, other);
-    let (code, log) = nodes.start_until_exit(other);
-    assert!(code == Some(74) && log.contains("chronik: the local metadata is corrupt: "), "{log}");
+    nodes.launch(other);
+    eventually("the node waits for a controller", || {
+        let log = nodes.log(other);
+        if log.contains("waiting for the other voters to elect a controller") { Ok(()) } else { Err(log) }
+    });
     assert!(!nodes.metadata_dir(other).with_extension("damaged").exists());
     nodes.start_all();
     topic.read(&nodes);

@@ -5,6 +5,9 @@
 //! when the batch was written. If recovery finds an intact batch after a corrupt one, this header shows whether the
 //! corrupt batch had been flushed or was part of the same torn write. The header describes the local copy of the log
 //! and is not part of the replicated entry.
+//!
+//! On a quorum member, the record also has a `position` header: the batch's base offset (big-endian `i64`) and leader
+//! epoch (big-endian `i32`). Raft identifies an entry by these two fields, which the batch CRC does not cover.
 
 use bytes::Bytes;
 use chronik_metadata::entry::{self, EntryError};
@@ -15,6 +18,7 @@ use chronik_protocol::records::{self, Limits, RecordsError};
 use chronik_protocol::types::{LeaderEpoch, Offset};
 
 const SYNCED_HEADER_KEY: &str = "synced";
+const POSITION_HEADER_KEY: &str = "position";
 /// The maximum fixed overhead of a metadata log batch, in bytes: the batch header plus the `synced` record header,
 /// which stores the log's flushed offset.
 pub const BATCH_OVERHEAD: usize = HEADER_LEN + 24;
@@ -93,6 +97,25 @@ pub fn encode(
     builder.build()
 }
 
+/// Encodes one entry of a quorum member's log like [`encode`], and adds the `position` header.
+pub fn encode_replicated(
+    value: &[u8],
+    offset: Offset,
+    epoch: LeaderEpoch,
+    synced_offset: Offset,
+    now_ms: i64,
+) -> Result<Bytes, BatchTooLarge> {
+    let mut builder = BatchBuilder::new().base_offset(offset).leader_epoch(epoch);
+    let (synced, position) = (synced_offset.to_be_bytes(), encode_position(offset, epoch));
+    let headers = [(SYNCED_HEADER_KEY, Some(&synced[..])), (POSITION_HEADER_KEY, Some(&position[..]))];
+    builder.push(now_ms, None, Some(value), &headers);
+    builder.build()
+}
+
+fn encode_position(offset: Offset, epoch: LeaderEpoch) -> Vec<u8> {
+    [&offset.to_be_bytes()[..], &epoch.to_be_bytes()[..]].concat()
+}
+
 /// A complete record batch with a verified checksum.
 pub struct VerifiedBatch {
     pub header: BatchHeader,
@@ -124,9 +147,35 @@ impl VerifiedBatch {
     /// Returns the offset below which the log was durable when this batch was written, or `None` if the `synced` header
     /// is missing or invalid.
     pub fn synced_offset(&self) -> Option<Offset> {
+        Some(Offset::from_be_bytes(self.record_header(SYNCED_HEADER_KEY)?.try_into().ok()?))
+    }
+
+    /// Checks that the batch starts at offset `expected`, and that its epoch is at least `latest`.
+    pub fn check_position(&self, expected: Offset, latest: LeaderEpoch) -> Result<(), BatchError> {
+        let (found, epoch) = (self.header.base_offset, self.header.partition_leader_epoch);
+        if found != expected {
+            return Err(BatchError::Offset { found, expected });
+        }
+        if epoch < latest {
+            return Err(BatchError::Epoch { found: epoch, latest });
+        }
+        Ok(())
+    }
+
+    /// Checks the batch's base offset and epoch against its `position` header, if it has one.
+    pub fn check_position_header(&self) -> Result<(), BatchError> {
+        let position = encode_position(self.header.base_offset, self.header.partition_leader_epoch);
+        match self.record_header(POSITION_HEADER_KEY) {
+            Some(stored) if stored != position => Err(BatchError::Header),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the value of the first record's header with the given key.
+    fn record_header(&self, key: &str) -> Option<Vec<u8>> {
         let first = self.iterate().ok()?.next()?.ok()?;
-        let header = first.headers.iter().find(|header| *header.key == *SYNCED_HEADER_KEY.as_bytes())?;
-        Some(Offset::from_be_bytes(header.value.as_deref()?.try_into().ok()?))
+        let header = first.headers.iter().find(|header| *header.key == *key.as_bytes())?;
+        Some(header.value.as_deref()?.to_vec())
     }
 
     fn iterate(&self) -> Result<records::Records, RecordsError> {

@@ -244,10 +244,13 @@ impl OpenError {
     pub fn is_corruption(&self) -> bool {
         use crate::log::raft::QuorumStateError;
         match self {
-            OpenError::Snapshot { error, .. } => !matches!(
-                error,
-                SnapshotError::Format { .. } | SnapshotError::FeatureLevel { .. } | SnapshotError::Record { .. }
-            ),
+            // A flipped bit can change the format version of any file. A release that changes a format also raises
+            // `chronik.format`, so this version never opens that release's files.
+            OpenError::Snapshot { error, .. } => {
+                !matches!(error, SnapshotError::FeatureLevel { .. } | SnapshotError::Record { .. })
+            }
+            OpenError::Log(error) => !matches!(error, chronik_storage::OpenError::Io { .. }),
+            OpenError::Read { error, .. } => !matches!(error, chronik_storage::ReadError::Io(_)),
             OpenError::Batch { error, .. } => !matches!(error, BatchError::Entry { .. }),
             OpenError::QuorumState(error) => !matches!(error, QuorumStateError::Io { .. }),
             OpenError::SnapshotNameMismatch { .. }
@@ -257,11 +260,7 @@ impl OpenError {
             | OpenError::MissingSnapshot { .. }
             | OpenError::LogTooShort { .. }
             | OpenError::InvalidEpoch { .. } => true,
-            OpenError::Log(_)
-            | OpenError::Io { .. }
-            | OpenError::Read { .. }
-            | OpenError::Write { .. }
-            | OpenError::Stopped => false,
+            OpenError::Io { .. } | OpenError::Write { .. } | OpenError::Stopped => false,
         }
     }
 
@@ -313,6 +312,13 @@ impl LocalLog {
     /// Returns whether the log has neither failed nor been closed.
     pub fn is_running(&self) -> bool {
         !self.commands.is_closed() && !self.published.has_failed()
+    }
+
+    /// Waits until the leader has shown that this node lost entries that it had acknowledged. The log has then failed.
+    /// Closing it records the loss, so that it cannot be opened again.
+    pub async fn wait_for_lost_entries(&self) {
+        // The failure notifies the subscribers. The wait cannot fail, because `self.published` holds the sender.
+        let _ = self.published.subscribe_leader().wait_for(|_| self.published.lost_log_end().is_some()).await;
     }
 
     /// Reports whether a snapshot message was sent completely to the member `to`.

@@ -9,7 +9,7 @@ use chronik_env::fs::{Disk, OpenMode};
 use chronik_env::task::blocking;
 use chronik_metadata::Image;
 use chronik_metadata::record::QuorumMember;
-use chronik_protocol::types::{BrokerId, LeaderEpoch};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_storage::RecoveryReport;
 use tokio::sync::mpsc;
 
@@ -18,12 +18,14 @@ use super::{DIRECTORY, LocalLog, LocalOptions, LogLocation, MAX_QUEUED_INPUTS, O
 use crate::log::LeaderInfo;
 use crate::log::context::LogContext;
 use crate::log::published::PublishedState;
-use crate::log::raft::{Driver, Membership, Peers, QuorumStateError, disk, quorum_state};
+use crate::log::raft::quorum_state::{QuorumState, QuorumStateFile};
+use crate::log::raft::{Driver, Membership, Peers, QuorumStateError, disk};
 
 /// A metadata log that has been opened and recovered but is not running yet.
 pub struct OpenedLog {
     pub(crate) env: Env,
     pub(crate) location: LogLocation,
+    pub(crate) state_file: QuorumStateFile,
     options: LocalOptions,
     pub(crate) recovered: RecoveredLog,
 }
@@ -33,17 +35,27 @@ pub struct OpenedLog {
 const MAX_EPOCH: LeaderEpoch = 1 << 30;
 
 /// Recovers the log and validates its epoch. Blocks on disk I/O.
-fn open(location: &LogLocation, options: &LocalOptions, now_ms: i64) -> Result<RecoveredLog, OpenError> {
-    let recovered = recover(location, options, now_ms)?;
+fn open(
+    location: &LogLocation,
+    options: &LocalOptions,
+    now_ms: i64,
+) -> Result<(QuorumStateFile, RecoveredLog), OpenError> {
+    let state_file = QuorumStateFile::open(location)?;
+    let recovered = recover(location, options, state_file.state(), now_ms)?;
     let epoch = recovered.image.epoch().max(recovered.log.latest_epoch());
     if epoch > MAX_EPOCH {
         return Err(OpenError::InvalidEpoch { dir: location.dir.clone(), epoch });
     }
-    Ok(recovered)
+    Ok((state_file, recovered))
 }
 
-fn recover(location: &LogLocation, options: &LocalOptions, now_ms: i64) -> Result<RecoveredLog, OpenError> {
-    let Some(vote) = quorum_state::read(&*location.disk, &location.dir)? else {
+fn recover(
+    location: &LogLocation,
+    options: &LocalOptions,
+    state: Option<QuorumState>,
+    now_ms: i64,
+) -> Result<RecoveredLog, OpenError> {
+    let Some(state) = state else {
         let recovered = replay::open(location, options, now_ms)?;
         // A member of a multi-node quorum may have voted. Without its `quorum-state` file it could vote twice in the
         // same epoch.
@@ -52,7 +64,7 @@ fn recover(location: &LogLocation, options: &LocalOptions, now_ms: i64) -> Resul
             _ => Err(QuorumStateError::Missing(location.dir.clone()).into()),
         };
     };
-    disk::open(location, options, vote, now_ms)
+    disk::open(location, options, state, now_ms)
 }
 
 impl OpenedLog {
@@ -90,14 +102,17 @@ impl OpenedLog {
         }
     }
 
-    /// Renames a corrupt metadata log directory to `__meta-0.damaged` and returns the new path. Any existing directory
-    /// with that name is deleted first. Blocks on disk I/O.
+    /// Renames a corrupt metadata log directory to `__meta-0.damaged` and returns the new path, or `None` if the
+    /// log has no directory. Any existing directory with the new name is deleted first. Blocks on disk I/O.
     ///
     /// # Errors
     ///
     /// Returns [`OpenError::Io`] if a file system operation fails.
-    pub fn quarantine(disk: &dyn Disk, data_dir: &Path) -> Result<PathBuf, OpenError> {
+    pub fn quarantine(disk: &dyn Disk, data_dir: &Path) -> Result<Option<PathBuf>, OpenError> {
         let (dir, quarantine_dir) = (data_dir.join(DIRECTORY), data_dir.join(format!("{DIRECTORY}.damaged")));
+        if !disk.exists(&dir).map_err(OpenError::io(&dir))? {
+            return Ok(None);
+        }
         let move_dir = || {
             if disk.exists(&quarantine_dir)? {
                 disk.remove_dir_all(&quarantine_dir)?;
@@ -106,7 +121,7 @@ impl OpenedLog {
             disk.sync_dir(data_dir)
         };
         move_dir().map_err(OpenError::io(&dir))?;
-        Ok(quarantine_dir)
+        Ok(Some(quarantine_dir))
     }
 
     /// Opens and recovers the metadata log in `data_dir` on an I/O thread.
@@ -118,8 +133,9 @@ impl OpenedLog {
     pub async fn open(env: &Env, data_dir: PathBuf, options: LocalOptions) -> Result<Self, OpenError> {
         let location = LogLocation { disk: Arc::clone(&env.disk), dir: data_dir.join(DIRECTORY) };
         let (job_location, job_options, now_ms) = (location.clone(), options.clone(), env.clock.wall_ms());
-        let recovered = blocking(&*env.tasks, move || open(&job_location, &job_options, now_ms)).await;
-        Ok(OpenedLog { env: env.clone(), location, options, recovered: recovered.ok_or(OpenError::Stopped)?? })
+        let opened = blocking(&*env.tasks, move || open(&job_location, &job_options, now_ms)).await;
+        let (state_file, recovered) = opened.ok_or(OpenError::Stopped)??;
+        Ok(OpenedLog { env: env.clone(), location, state_file, options, recovered })
     }
 
     /// Returns the metadata image of all entries that are known to be committed.
@@ -146,7 +162,40 @@ impl OpenedLog {
 
     /// Returns whether this node has ever been a quorum member, even if the metadata image does not list it as one.
     pub fn had_quorum(&self) -> bool {
-        self.recovered.restored.is_some() || self.recovered.image.quorum().next().is_some()
+        self.has_quorum_state() || self.recovered.image.quorum().next().is_some()
+    }
+
+    /// Returns whether the `quorum-state` file existed when the log was opened.
+    pub fn has_quorum_state(&self) -> bool {
+        self.recovered.restored.is_some()
+    }
+
+    /// Returns the end offset of the log, including the entries that are not known to be committed.
+    pub fn log_end(&self) -> Offset {
+        self.recovered.log.log_end_offset()
+    }
+
+    /// Returns whether the log's files are copies of the files that this node wrote. The originals may have received
+    /// entries and votes after they were copied. The copies become the originals when the log is next written to.
+    pub fn is_copy(&self) -> bool {
+        self.state_file.is_copy()
+    }
+
+    /// Returns whether this node has joined the quorum but has not yet applied the entry that added it. Until then, the
+    /// image can list the node under a member ID that it had before it rejoined, which it must not use.
+    pub fn is_joining(&self) -> bool {
+        self.state_file.state().is_some_and(|state| state.member_id > (self.image().offset() + 1) as MemberId)
+    }
+
+    /// Durably records that the log once reached `log_end`, so that it cannot be opened again.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`OpenedLog::persist_quorum_state`].
+    pub async fn record_loss(&self, log_end: Offset) -> Result<(), OpenError> {
+        let state_file = self.state_file.clone();
+        let written = blocking(&*self.env.tasks, move || state_file.record_loss(log_end)).await;
+        written.ok_or(OpenError::Stopped)?.map_err(OpenError::io(&self.location.dir))
     }
 
     /// Creates the `quorum-state` file unless it existed when the log was opened. The file durably marks this node as a
@@ -157,26 +206,27 @@ impl OpenedLog {
     /// Returns [`OpenError::Io`] if the file cannot be written, and [`OpenError::Stopped`] if the I/O thread does not
     /// complete the write.
     pub async fn persist_quorum_state(&self) -> Result<(), OpenError> {
-        if self.recovered.restored.is_some() {
+        if self.has_quorum_state() {
             return Ok(());
         }
         let vote = disk::fully_committed_state(&self.recovered.image, self.recovered.log.latest_epoch()).vote;
-        let location = self.location.clone();
-        let written = blocking(&*self.env.tasks, move || disk::write_vote(&location, &vote)).await;
+        let state_file = self.state_file.clone();
+        let written = blocking(&*self.env.tasks, move || state_file.write(QuorumState::fully_committed(vote))).await;
         written.ok_or(OpenError::Stopped)?.map_err(OpenError::io(&self.location.dir))
     }
 
     /// Starts the log in standalone mode, with this node as the leader of a new epoch. The log switches to Raft, using
     /// `peers` as its transport, once it records a quorum.
     pub fn run_standalone(self, node_id: BrokerId, peers: Arc<dyn Peers>) -> Arc<LocalLog> {
-        let OpenedLog { env, location, options, recovered: RecoveredLog { mut log, image, since_snapshot, .. } } = self;
+        let OpenedLog { env, location, state_file, options, recovered } = self;
+        let RecoveredLog { mut log, image, since_snapshot, .. } = recovered;
         let epoch = image.epoch().max(log.latest_epoch()).max(0).saturating_add(1);
         log.assign_epoch(epoch);
         let leader = LeaderInfo { controller: Some(node_id), epoch, is_active_leader: true };
         let published = Arc::new(PublishedState::new(leader, Arc::new(image), log.reader()));
         let (commands, mut inbox) = mpsc::channel(MAX_QUEUED_INPUTS);
         let (tasks, handle) = (Arc::clone(&env.tasks), LocalLog { published: Arc::clone(&published), commands });
-        let cx = LogContext { env, location, options, published, since_snapshot, snapshot: None };
+        let cx = LogContext { env, location, state_file, options, published, since_snapshot, snapshot: None };
         let writer = StandaloneWriter::new(cx, Box::new(log), node_id, epoch);
         tasks.spawn_control(Box::pin(async move {
             let Some(QuorumHandoff { member_id, cx, log, restored }) = writer.run(&mut inbox).await else { return };
@@ -200,14 +250,15 @@ impl OpenedLog {
     ) -> Result<Arc<LocalLog>, OpenError> {
         // Without the `quorum-state` file, a restart would treat uncommitted entries from the leader as committed.
         self.persist_quorum_state().await?;
-        let OpenedLog { env, location, options, recovered: RecoveredLog { log, image, since_snapshot, restored, .. } } =
-            self;
+        let OpenedLog { env, location, state_file, options, recovered } = self;
+        let RecoveredLog { log, image, since_snapshot, restored, .. } = recovered;
+        state_file.set_member_id(member);
         let restored = restored.unwrap_or_else(|| disk::fully_committed_state(&image, log.latest_epoch()));
         let leader = LeaderInfo { controller: None, epoch: restored.vote.epoch, is_active_leader: false };
         let published = Arc::new(PublishedState::new(leader, Arc::new(image), log.reader()));
         let (commands, inbox) = mpsc::channel(MAX_QUEUED_INPUTS);
         let (tasks, handle) = (Arc::clone(&env.tasks), LocalLog { published: Arc::clone(&published), commands });
-        let cx = LogContext { env, location, options, published, since_snapshot, snapshot: None };
+        let cx = LogContext { env, location, state_file, options, published, since_snapshot, snapshot: None };
         let membership = Membership { member_id: member, known_members, peers };
         tasks.spawn_control(Box::pin(Driver::new(cx, Box::new(log), membership, restored).run(inbox)));
         Ok(Arc::new(handle))

@@ -39,7 +39,7 @@ const MAX_TRUNCATED_FILE_BYTES: u64 = 1 << 30;
 pub(super) fn open(location: &LogLocation, options: &LocalOptions, now_ms: i64) -> Result<RecoveredLog, OpenError> {
     let mut image = snapshots::load_latest(location)?.unwrap_or_default();
     let snapshot_end = image.offset() + 1;
-    let (log, recovery) = open_checked(location, options, snapshot_end, now_ms)?;
+    let (log, recovery) = open_checked(location, options, snapshot_end, false, now_ms)?;
     let mut has_legacy_entries = false;
     let mut since_snapshot = read_batches(location, &log, snapshot_end, &mut |batch, expected| {
         has_legacy_entries |= apply(&mut image, batch, expected)?;
@@ -54,14 +54,24 @@ pub(super) fn open(location: &LogLocation, options: &LocalOptions, now_ms: i64) 
 }
 
 /// Opens the log and checks that it continues from `snapshot_end`. Fails if flushed data is missing or corrupt.
+///
+/// If `is_end_known` is true, the caller knows how far the log was flushed, so the truncated data is not searched for
+/// proof of a loss.
 pub(crate) fn open_checked(
     location: &LogLocation,
     options: &LocalOptions,
     snapshot_end: Offset,
+    is_end_known: bool,
     now_ms: i64,
 ) -> Result<(Log, RecoveryReport), OpenError> {
     let (log, recovery) = open_and_check_end(location, options, snapshot_end, now_ms)?;
-    check_recovery(location, &log, &recovery, snapshot_end)?;
+    if let Some(range) = recovery.corrupt_ranges.iter().find(|range| range.to_offset > snapshot_end) {
+        let file = location.dir.join(format!("{:020}.log", range.segment));
+        return Err(OpenError::Corrupt { file, position: range.from_position, offset: range.from_offset });
+    }
+    if !is_end_known {
+        check_truncated_data(location, &log)?;
+    }
     let (log_start_offset, log_end_offset) = (log.log_start_offset(), log.log_end_offset());
     if log_start_offset > snapshot_end {
         return Err(OpenError::MissingSnapshot { dir: location.dir.clone(), log_start_offset });
@@ -83,7 +93,7 @@ fn open_and_check_end(
     let recovery_point = options.recovery_point.max(snapshot_end);
     let opened = open_log(location, options, snapshot_end, recovery_point, now_ms)?;
     // An unreadable end of the log is treated like a missing one. Corruption that is followed by valid data is reported
-    // by `check_recovery`.
+    // by `open_checked`.
     let missing = opened.1.corrupt_ranges.last().filter(|last| last.to_offset == opened.0.log_end_offset());
     let Some(log_end_offset) = missing.map(|missing| missing.from_offset.max(snapshot_end)) else { return Ok(opened) };
     if log_end_offset >= recovery_point {
@@ -139,18 +149,8 @@ fn open_log(
     Ok(Log::open(disk, dir, META_TOPIC_ID, log_options, checkpointed, options.start, now_ms, BlockPool::default())?)
 }
 
-/// Fails if recovery found corruption after the snapshot, or truncated data that had been flushed. A torn tail was
-/// never acknowledged and is not an error.
-fn check_recovery(
-    location: &LogLocation,
-    log: &Log,
-    recovery: &RecoveryReport,
-    snapshot_end: Offset,
-) -> Result<(), OpenError> {
-    if let Some(range) = recovery.corrupt_ranges.iter().find(|range| range.to_offset > snapshot_end) {
-        let file = location.dir.join(format!("{:020}.log", range.segment));
-        return Err(OpenError::Corrupt { file, position: range.from_position, offset: range.from_offset });
-    }
+/// Fails if recovery truncated data that had been flushed. A torn tail was never acknowledged and is not an error.
+fn check_truncated_data(location: &LogLocation, log: &Log) -> Result<(), OpenError> {
     if !location.disk.exists(&location.dir).map_err(OpenError::io(&location.dir))? {
         return Ok(());
     }
@@ -210,13 +210,8 @@ pub(crate) fn read_batches(
 /// Applies a batch that must start at offset `expected`. Returns whether any of its entries uses the encoding of the
 /// old data directory format 1, which stores a single metadata record at each offset.
 fn apply(image: &mut Image, batch: &VerifiedBatch, expected: Offset) -> Result<bool, BatchError> {
-    let (found, epoch, latest) = (batch.header.base_offset, batch.header.partition_leader_epoch, image.epoch());
-    if found != expected {
-        return Err(BatchError::Offset { found, expected });
-    }
-    if epoch < latest {
-        return Err(BatchError::Epoch { found: epoch, latest });
-    }
+    batch.check_position(expected, image.epoch())?;
+    let epoch = batch.header.partition_leader_epoch;
     let values = batch.values()?;
     if values.last().map(|(offset, _)| *offset) != Some(batch.header.last_offset()) {
         return Err(BatchError::Header);

@@ -18,6 +18,7 @@ use super::snapshots::{self, SnapshotId};
 use super::{LogCommand, Reply, batch};
 use crate::log::context::{LogContext, join_job};
 use crate::log::raft::disk;
+use crate::log::raft::quorum_state::QuorumState;
 use crate::log::{NotCommitted, Proposal, ProposeError, TransferError};
 
 /// The maximum size in bytes of a batch with several entries. It bounds how much must be read to get a single entry.
@@ -135,8 +136,8 @@ impl StandaloneWriter {
         let image = self.cx.published.image();
         image.quorum().next()?;
         let restored = disk::fully_committed_state(&image, latest_epoch);
-        let (location, vote) = (self.cx.location.clone(), restored.vote);
-        match blocking_on(&*self.cx.env.tasks, Pool::Metadata, move || disk::write_vote(&location, &vote)).await? {
+        let (state_file, state) = (self.cx.state_file.clone(), QuorumState::fully_committed(restored.vote));
+        match blocking_on(&*self.cx.env.tasks, Pool::Metadata, move || state_file.write(state)).await? {
             Ok(()) => Some(restored),
             Err(error) => {
                 tracing::warn!(dir = %self.cx.location.dir.display(), %error,

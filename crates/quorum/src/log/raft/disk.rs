@@ -12,7 +12,7 @@ use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::types::LeaderEpoch;
 use chronik_storage::{AppendError, ChangeError, Log};
 
-use super::{QuorumStateError, quorum_state};
+use super::quorum_state::{QuorumState, QuorumStateFile};
 use crate::log::local::snapshots::{self, SnapshotId};
 use crate::log::local::{LocalOptions, LogLocation, OpenError, RecoveredLog, batch, replay};
 
@@ -83,38 +83,37 @@ pub(crate) fn fully_committed_state(image: &Image, epoch: LeaderEpoch) -> Restor
     }
 }
 
-/// Opens and recovers the log of a quorum member, and applies the entries that `vote` records as committed. Blocks on
+/// Opens and recovers the log of a quorum member, and applies the entries that `state` records as committed. Blocks on
 /// disk I/O.
 pub(crate) fn open(
     location: &LogLocation,
     options: &LocalOptions,
-    vote: Vote,
+    state: QuorumState,
     now_ms: i64,
 ) -> Result<RecoveredLog, OpenError> {
     let mut image = snapshots::load_latest(location)?.unwrap_or_default();
     let (log_start, prev_epoch) = (image.offset() + 1, image.epoch());
-    let (log, recovery) = replay::open_checked(location, options, log_start, now_ms)?;
+    let (log, recovery) = replay::open_checked(location, options, log_start, state.log_end > 0, now_ms)?;
     let end = log.log_end_offset();
-    let mut entries: Vec<LogEntry> = Vec::new();
-    let mut since_snapshot = replay::read_batches(location, &log, log_start, &mut |batch, _| {
-        let epoch = batch.header.partition_leader_epoch;
+    let (mut entries, mut last_epoch) = (Vec::<LogEntry>::new(), prev_epoch);
+    let mut since_snapshot = replay::read_batches(location, &log, log_start, &mut |batch, expected| {
+        batch.check_position(expected, last_epoch)?;
+        batch.check_position_header()?;
+        last_epoch = batch.header.partition_leader_epoch;
         for (offset, value) in batch.values()? {
-            entries.push(LogEntry { offset, epoch, value: to_engine_value(value) });
+            entries.push(LogEntry { offset, epoch: last_epoch, value: to_engine_value(value) });
         }
         Ok(())
     })?;
-    if vote.commit_end > end {
-        return Err(OpenError::BehindRecoveryPoint {
-            dir: location.dir.clone(),
-            log_end_offset: end,
-            recovery_point: vote.commit_end,
-        });
+    let recovery_point = state.log_end.max(state.vote.commit_end);
+    if end < recovery_point && options.accepted_end != Some(end) {
+        return Err(OpenError::BehindRecoveryPoint { dir: location.dir.clone(), log_end_offset: end, recovery_point });
     }
-    // A metadata log entry is corrupt if its leader epoch is higher than the epoch in the `quorum-state` file. Such an
-    // entry would let this node wrongly win elections. The batch checksum cannot detect this, because it does not cover
-    // the leader epoch.
-    if let Some(entry) = entries.iter().find(|entry| entry.epoch > vote.epoch) {
-        return Err(OpenError::InvalidEpoch { dir: location.dir.clone(), epoch: entry.epoch });
+    let vote = Vote { commit_end: state.vote.commit_end.min(end), ..state.vote };
+    // An entry with a higher epoch than the `quorum-state` file is corrupt, and would let this node wrongly win
+    // elections. A leader epoch checkpoint that is ahead of the entries is corrupt too, and would reject appends.
+    if (!entries.is_empty() && last_epoch > vote.epoch) || log.latest_epoch() > last_epoch {
+        return Err(OpenError::InvalidEpoch { dir: location.dir.clone(), epoch: last_epoch.max(log.latest_epoch()) });
     }
     apply(location, &mut image, entries.iter().take_while(|entry| entry.offset < vote.commit_end))?;
     since_snapshot.entries = (image.offset() + 1 - log_start) as u64;
@@ -138,12 +137,6 @@ pub(crate) fn apply<'a>(
     Ok(())
 }
 
-/// Durably writes `vote` to the `quorum-state` file, creating the log directory if needed. Blocks on disk I/O.
-pub(crate) fn write_vote(location: &LogLocation, vote: &Vote) -> io::Result<()> {
-    location.disk.create_dir_all(&location.dir)?;
-    quorum_state::write(&*location.disk, &location.dir, vote)
-}
-
 /// Converts a stored log entry to the Raft engine's representation. The two differ only for an entry without records,
 /// such as a new leader's no-op, which the engine represents as empty bytes.
 fn to_engine_value(value: Bytes) -> Bytes {
@@ -155,16 +148,25 @@ pub(super) fn decode_entry(value: &[u8]) -> Result<Vec<Record>, entry::EntryErro
     if value.is_empty() { Ok(Vec::new()) } else { entry::decode(value) }
 }
 
-/// Writes the batches in order and flushes them. Blocks on disk I/O.
+/// Writes the batches in order, flushes them, and then durably records the new log end offset. Blocks on disk I/O.
+///
+/// The recorded offset never exceeds the durable log, so a crash never looks like a loss. The caller acknowledges the
+/// entries afterward, so a loss never looks like a torn tail (decision 0045).
 pub(super) fn store(
     location: &LogLocation,
+    state_file: &QuorumStateFile,
     log: &mut Log,
     writes: &[WriteBatch],
     now_ms: i64,
 ) -> Result<(), StoreError> {
-    let vote = writes.iter().rev().find_map(|write| write.vote);
-    if let Some(vote) = vote.filter(|_| writes.iter().any(|write| !write.entries.is_empty())) {
-        persist_epoch(location, vote)?;
+    let stored = state_file.state().unwrap_or_default();
+    let vote = writes.iter().rev().find_map(|write| write.vote).unwrap_or(stored.vote);
+    // A truncation is recorded before it happens. A new epoch is recorded before its first entry, so that recovery can
+    // treat an entry with a higher epoch as corrupt. Usually neither applies, and this step writes nothing.
+    if let Some(first_changed) = writes.iter().filter_map(WriteBatch::first_changed_offset).min() {
+        let (vote, log_end) =
+            (Vote { commit_end: stored.vote.commit_end, ..vote }, first_changed.min(log.log_end_offset()));
+        state_file.write(QuorumState { vote, log_end, ..stored })?;
     }
     for write in writes {
         if let Some(snapshot) = &write.snapshot {
@@ -177,25 +179,7 @@ pub(super) fn store(
         ticket.run()?;
         log.complete_sync(&ticket);
     }
-    match vote {
-        Some(vote) => Ok(quorum_state::write(&*location.disk, &location.dir, &vote)?),
-        None => Ok(()),
-    }
-}
-
-/// Writes a new leader epoch to the `quorum-state` file before any log entry of that epoch, so that recovery can treat
-/// an entry with a higher epoch as corrupt. The file's commit offset is left unchanged, because the new entries are not
-/// durable yet.
-fn persist_epoch(location: &LogLocation, vote: Vote) -> Result<(), StoreError> {
-    let persisted = quorum_state::read(&*location.disk, &location.dir).map_err(|error| match error {
-        QuorumStateError::Io { error, .. } => error.into(),
-        error => StoreError::Failed(error.to_string()),
-    })?;
-    if persisted.is_none_or(|persisted| persisted.epoch < vote.epoch) {
-        let commit_end = persisted.unwrap_or_default().commit_end;
-        quorum_state::write(&*location.disk, &location.dir, &Vote { commit_end, ..vote })?;
-    }
-    Ok(())
+    Ok(state_file.write(QuorumState { vote, log_end: log.log_end_offset(), ..stored })?)
 }
 
 fn append(log: &mut Log, entries: &[LogEntry], now_ms: i64) -> Result<(), StoreError> {
@@ -205,7 +189,7 @@ fn append(log: &mut Log, entries: &[LogEntry], now_ms: i64) -> Result<(), StoreE
     }
     for LogEntry { offset, epoch, value } in entries {
         let value = if value.is_empty() { &[entry::FORMAT][..] } else { &value[..] };
-        let bytes = batch::encode([value], *offset, *epoch, log.synced_offset(), now_ms).map_err(|e| {
+        let bytes = batch::encode_replicated(value, *offset, *epoch, log.synced_offset(), now_ms).map_err(|e| {
             StoreError::Failed(format!("a metadata entry of {} bytes is too large for a record batch", e.bytes))
         })?;
         let header = BatchHeader::parse(&bytes).expect("an encoded batch has a complete header");
@@ -227,9 +211,10 @@ fn install_snapshot(location: &LogLocation, log: &mut Log, snapshot: &Snapshot, 
 }
 
 /// Closes the log and persists `vote`, which includes the commit offset. Blocks on disk I/O.
-pub(super) fn close(location: &LogLocation, log: &mut Log, vote: &Vote) -> Result<(), StoreError> {
+pub(super) fn close(state_file: &QuorumStateFile, log: &mut Log, vote: Vote) -> Result<(), StoreError> {
     log.close()?;
-    Ok(quorum_state::write(&*location.disk, &location.dir, vote)?)
+    let stored = state_file.state().unwrap_or_default();
+    Ok(state_file.write(QuorumState { vote, log_end: log.log_end_offset(), ..stored })?)
 }
 
 #[cfg(test)]
@@ -238,7 +223,7 @@ mod tests {
     use std::sync::Arc;
 
     use chronik_env::fs::Disk;
-    use chronik_env::sim_disk::SimDisk;
+    use chronik_env::sim_disk::{CrashMode, SimDisk};
     use chronik_metadata::record::ProducerIds;
     use chronik_metadata::snapshot;
     use chronik_protocol::types::{LeaderEpoch, Offset};
@@ -260,13 +245,34 @@ mod tests {
         LogLocation { disk: Arc::new(disk.clone()), dir: PathBuf::from(DIR) }
     }
 
+    /// A quorum member's log, opened for writing.
+    struct Member {
+        location: LogLocation,
+        state_file: QuorumStateFile,
+        recovered: RecoveredLog,
+    }
+
+    impl Member {
+        fn open(disk: &SimDisk) -> Result<Self, OpenError> {
+            let (location, options) =
+                (location_on(disk), LocalOptions { segment_bytes: 4096, ..LocalOptions::new(LastShutdown::Unclean) });
+            let state_file = QuorumStateFile::open(&location)?;
+            let recovered = open(&location, &options, state_file.state().unwrap_or_default(), 0)?;
+            Ok(Member { location, state_file, recovered })
+        }
+
+        fn store(&mut self, writes: &[WriteBatch]) {
+            store(&self.location, &self.state_file, &mut self.recovered.log, writes, 0)
+                .expect("no disk fault is injected");
+        }
+    }
+
+    fn member(disk: &SimDisk) -> Member {
+        Member::open(disk).unwrap_or_else(|error| panic!("{error}"))
+    }
+
     fn reopen(disk: &SimDisk) -> RecoveredLog {
-        let options = LocalOptions { segment_bytes: 4096, ..LocalOptions::new(LastShutdown::Unclean) };
-        let location = location_on(disk);
-        let vote = quorum_state::read(&*location.disk, &location.dir)
-            .expect("the quorum-state file is valid")
-            .unwrap_or_default();
-        open(&location, &options, vote, 0).unwrap_or_else(|error| panic!("{error}"))
+        member(disk).recovered
     }
 
     fn records(offset: Offset) -> Vec<Record> {
@@ -291,9 +297,9 @@ mod tests {
     #[test]
     fn new_leader_overwrites_uncommitted_entries() {
         let disk = new_disk();
-        let mut log = reopen(&disk).log;
+        let mut log = member(&disk);
         let writes = [write(entries(0..10, 0)), write(entries(4..6, 1)), write(entries(6..7, 2))];
-        store(&location_on(&disk), &mut log, &writes, 0).expect("no disk fault is injected");
+        log.store(&writes);
         drop(log);
         let RecoveredLog { image, restored, .. } = reopen(&disk);
         let restored = restored.expect("a quorum member has Raft state");
@@ -307,12 +313,12 @@ mod tests {
     #[test]
     fn epoch_above_vote_is_corruption_and_never_caused_by_crash() {
         let disk = new_disk();
-        let mut log = reopen(&disk).log;
-        store(&location_on(&disk), &mut log, &[write(entries(0..3, 0))], 0).expect("no disk fault is injected");
+        let mut log = member(&disk);
+        log.store(&[write(entries(0..3, 0))]);
         disk.record();
         let vote = Vote { epoch: 4, voted_for: None, commit_end: 3 };
         let next = WriteBatch { vote: Some(vote), ..write(entries(3..5, 4)) };
-        store(&location_on(&disk), &mut log, &[next], 0).expect("no disk fault is injected");
+        log.store(&[next]);
         let history = disk.history();
         let mut replay = history.replay();
         while replay.step().is_some() {
@@ -320,17 +326,71 @@ mod tests {
         }
 
         let corrupt = WriteBatch { vote: None, ..write(entries(5..6, 4 | 256)) };
-        store(&location_on(&disk), &mut log, &[corrupt], 0).expect("no disk fault is injected");
+        log.store(&[corrupt]);
         drop(log);
-        let opened = open(&location_on(&disk), &LocalOptions::new(LastShutdown::Unclean), vote, 0);
+        let opened = Member::open(&disk);
         assert!(matches!(opened, Err(OpenError::InvalidEpoch { epoch: 260, .. })));
+    }
+
+    /// Returns a write of entries that are not known to be committed.
+    fn uncommitted(offsets: std::ops::Range<Offset>, epoch: LeaderEpoch) -> WriteBatch {
+        WriteBatch { vote: Some(Vote { epoch, voted_for: Some(2), commit_end: 0 }), ..write(entries(offsets, epoch)) }
+    }
+
+    #[test]
+    fn power_loss_during_appends_and_truncations_never_looks_like_a_loss() {
+        let disk = new_disk();
+        let mut log = member(&disk);
+        disk.record();
+        for write in [uncommitted(0..6, 0), uncommitted(6..9, 0), uncommitted(4..5, 1), uncommitted(5..8, 1)] {
+            log.store(&[write]);
+        }
+        let history = disk.history();
+        let mut replay = history.replay();
+        while replay.step().is_some() {
+            replay.images(1, 6).for_each(|(_, crashed_disk)| drop(reopen(&crashed_disk)));
+        }
+    }
+
+    /// Each file gets a flipped bit in each byte and is truncated to each length. The log must then either report
+    /// corruption, or have all of its entries and its vote.
+    #[test]
+    fn loss_of_acknowledged_entries_or_the_vote_is_always_detected() {
+        /// The number of bytes at the start of each page that are changed. It excludes the padding of `quorum-state`.
+        const BYTES_PER_PAGE: usize = 700;
+        let disk = new_disk();
+        let mut log = member(&disk);
+        let writes = [uncommitted(0..2, 2), uncommitted(2..4, 3), uncommitted(4..5, 7)];
+        writes.chunks(1).for_each(|write| log.store(write));
+        let expected: Vec<_> = writes.iter().flat_map(|write| write.entries.clone()).collect();
+        let mut detected = 0;
+        for file in disk.list(Path::new(DIR)).expect("no disk fault is injected") {
+            let positions = (0..file.len as usize).filter(|at| at % 4096 < BYTES_PER_PAGE);
+            for (at, is_flip) in positions.flat_map(|at| [(at, true), (at, false)]) {
+                let copy = disk.image(CrashMode::KeepNone, 1);
+                let change = |bytes: &mut Vec<u8>| if is_flip { bytes[at] ^= 1 } else { bytes.truncate(at) };
+                copy.corrupt(&Path::new(DIR).join(&file.name), change).expect("the file exists");
+                let case = format!("{} at byte {at}, flipped: {is_flip}", file.name);
+                match Member::open(&copy).map(|member| member.recovered.restored) {
+                    Ok(restored) => {
+                        let restored = restored.expect("a quorum member has Raft state");
+                        assert_eq!((Some(restored.vote), &restored.entries), (writes[2].vote, &expected), "{case}");
+                    }
+                    Err(error) => {
+                        assert!(error.is_corruption(), "{case}: {error}");
+                        detected += 1;
+                    }
+                }
+            }
+        }
+        assert!(detected > 1_000, "{detected}");
     }
 
     #[test]
     fn crash_during_snapshot_install_leaves_old_or_new_log() {
         let disk = new_disk();
-        let mut log = reopen(&disk).log;
-        store(&location_on(&disk), &mut log, &[write(entries(0..10, 0))], 0).expect("no disk fault is injected");
+        let mut log = member(&disk);
+        log.store(&[write(entries(0..10, 0))]);
 
         let mut image = Image::default();
         (0..=50).for_each(|offset| image.apply(offset, 2, &records(offset)));
@@ -340,7 +400,7 @@ mod tests {
         let snapshot = Snapshot { offset: 51, epoch: 2, members: members(&image), bytes };
         disk.record();
         let writes = [WriteBatch { snapshot: Some(snapshot), ..write(Vec::new()) }, write(entries(52..55, 2))];
-        store(&location_on(&disk), &mut log, &writes, 0).expect("no disk fault is injected");
+        log.store(&writes);
         drop(log);
 
         let history = disk.history();

@@ -240,11 +240,9 @@ impl Driver {
             _ if self.cx.published.has_failed() => {}
             LogCommand::Receive(message) => match self.engine.receive(&message) {
                 Ok(()) => {}
-                Err(error @ MessageError::LostAcknowledgedEntries) => {
-                    self.fail(&format!(
-                        "{error}. To recover, stop this node, remove only the __meta-0 directory from its data \
-                         directory, and start it with --join; it then copies the metadata from the other nodes"
-                    ));
+                Err(MessageError::LostAcknowledgedEntries { log_end }) => {
+                    self.cx.published.set_lost_log_end(log_end);
+                    self.fail(&MessageError::LostAcknowledgedEntries { log_end }.to_string());
                 }
                 Err(error) => tracing::warn!(%error, "ignoring an invalid Raft message"),
             },
@@ -492,6 +490,7 @@ impl Driver {
             (Vec::from(std::mem::take(&mut self.writes)), self.cx.location.clone(), self.cx.env.clock.wall_ms());
         let (pending_cleanup, published) =
             (self.pending_cleanup.take().or(self.retry_cleanup.take()), Arc::clone(&self.cx.published));
+        let state_file = self.cx.state_file.clone();
         self.flush_job = Some(Box::pin(blocking_on(&*self.cx.env.tasks, Pool::Metadata, move || {
             // Deleting old segments first frees disk space for the writes.
             let mut failed_cleanup = None;
@@ -503,7 +502,7 @@ impl Driver {
                      retrying with the next write");
                 failed_cleanup = Some(id);
             }
-            let result = disk::store(&location, &mut log, &writes, now_ms);
+            let result = disk::store(&location, &state_file, &mut log, &writes, now_ms);
             if let Err(StoreError::OutOfResources { is_full: true }) = result {
                 published.record_disk_full(&location);
             }
@@ -589,14 +588,23 @@ impl Driver {
             let flushed = join_job(&mut self.flush_job).await;
             self.catch_panic(|driver| driver.on_flush_complete(flushed));
         }
+        let state_file = self.cx.state_file.clone();
+        if let Some(log_end) = self.cx.published.lost_log_end() {
+            let recorded = blocking_on(&*self.cx.env.tasks, Pool::Metadata, move || state_file.record_loss(log_end));
+            if let Some(Err(error)) = recorded.await {
+                tracing::error!(%error, "cannot record in the quorum-state file that the metadata log lost entries");
+            }
+            // A snapshot that is still being written must not end up in the log that replaces this one.
+            join_job(&mut self.cx.snapshot).await;
+            return;
+        }
         let Some(mut log) = self.log.take().filter(|_| !self.cx.published.has_failed()) else { return };
         // The commit offset saved to disk is that of the last applied metadata entry, because only applied entries are
         // certain to be flushed. The Raft engine's commit offset is not safe to save: it may cover unflushed entries,
         // for which the disk may still hold older, conflicting ones.
         let vote = Vote { commit_end: self.cx.published.image().offset() + 1, ..self.engine.vote() };
-        let location = self.cx.location.clone();
         // Persisting the commit offset lets the next start apply these entries before it has contact with a leader.
-        let closed = blocking_on(&*self.cx.env.tasks, Pool::Metadata, move || disk::close(&location, &mut log, &vote));
+        let closed = blocking_on(&*self.cx.env.tasks, Pool::Metadata, move || disk::close(&state_file, &mut log, vote));
         if let Some(Err(error)) = closed.await {
             tracing::error!(dir = %self.cx.location.dir.display(), ?error, "cannot close the metadata log cleanly during shutdown; marking the log as failed");
             self.cx.published.fail();

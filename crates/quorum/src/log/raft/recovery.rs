@@ -98,10 +98,12 @@ impl SurvivingLog {
     }
 
     async fn write(self, write: Option<WriteBatch>) -> Result<(), OpenError> {
-        let OpenedLog { env, location, recovered, .. } = self.opened;
+        let OpenedLog { env, location, state_file, recovered, .. } = self.opened;
         let (mut log, now_ms, dir) = (recovered.log, env.clock.wall_ms(), location.dir.clone());
         let written = blocking(&*env.tasks, move || {
-            disk::store(&location, &mut log, write.as_slice(), now_ms)?;
+            if let Some(write) = write {
+                disk::store(&location, &state_file, &mut log, &[write], now_ms)?;
+            }
             Ok::<_, disk::StoreError>(log.close()?)
         });
         let written = written.await.ok_or(OpenError::Stopped)?;
