@@ -1,5 +1,7 @@
 //! A simulated Raft cluster: nodes with disks, and a network that delays, duplicates, reorders and drops messages.
 
+mod lost_entries;
+
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
@@ -82,12 +84,14 @@ struct Disk {
     vote: Vote,
     base: AppliedState,
     entries: Vec<LogEntry>,
+    /// The log end offset after the last complete write, which is stored apart from the log.
+    recorded_end: i64,
 }
 
 impl Disk {
     fn empty() -> Self {
         let vote = Vote { epoch: -1, voted_for: None, commit_end: 0 };
-        Disk { vote, base: AppliedState::new(), entries: Vec::new() }
+        Disk { vote, base: AppliedState::new(), entries: Vec::new(), recorded_end: 0 }
     }
 
     fn apply_write(&mut self, write: &WriteBatch) {
@@ -96,6 +100,7 @@ impl Disk {
         if let Some(vote) = write.vote {
             self.vote = vote;
         }
+        self.recorded_end = self.log_end();
     }
 
     fn install_snapshot(&mut self, write: &WriteBatch) {
@@ -161,6 +166,10 @@ pub struct Simulation {
     reads: BTreeMap<u64, usize>,
     proposed: u64,
     changes: u64,
+    /// The number of voters to maintain, if members lose entries in this simulation.
+    target_voters: Option<usize>,
+    /// The members that have lost entries.
+    lost: Vec<MemberId>,
     snapshots: u64,
     trace: Vec<String>,
 }
@@ -174,7 +183,7 @@ impl Simulation {
         let entry = |id: u64| LogEntry { offset: id as i64 - 1, epoch: 0, value: change(2, id) };
         let entries: Vec<_> = (1..=3).map(entry).collect();
         let vote = Vote { epoch: 0, voted_for: None, commit_end: 3 };
-        let disk = Disk { vote, base: first.clone(), entries: entries.clone() };
+        let disk = Disk { vote, base: first.clone(), entries: entries.clone(), recorded_end: 3 };
         let mut sim = Simulation {
             vote_crash_one_in: 2 + 50 * (seed % 4) as usize,
             rng: Cell::new(Rng(seed)),
@@ -187,6 +196,8 @@ impl Simulation {
             reads: BTreeMap::new(),
             proposed: 0,
             changes: 0,
+            target_voters: None,
+            lost: Vec::new(),
             snapshots: 0,
             trace: Vec::new(),
         };
@@ -265,11 +276,13 @@ impl Simulation {
                 850..950 => self.propose()?,
                 950..957 => self.change_members()?,
                 957 => self.read()?,
+                958 if self.target_voters.is_some() => self.lose_entries(),
                 958..960 => self.compact(),
                 roll if roll - 960 >= fault_rate => self.deliver()?,
                 _ => self.apply_random_fault()?,
             }
         }
+        self.check_loss_detection()?;
         self.converge()
     }
 
@@ -517,7 +530,12 @@ impl Simulation {
             .collect();
         let voters = members.iter().filter(|(_, role)| *role == Role::Voter).count();
         let (member, role) = members[(self.next_random() % members.len() as u64) as usize];
+        let replacement = self.target_voters.map(|target| self.replacement(&members, target, end));
         let value = match role {
+            _ if replacement.is_some() => match replacement.flatten() {
+                Some(value) => value,
+                None => return Ok(()),
+            },
             Role::Observer if progress.get(&member).is_some_and(|log_end| log_end + 20 > end) => change(2, member),
             _ if members.len() < MAX_MEMBERS && self.next_random().is_multiple_of(2) => change(1, end as u64 + 1),
             Role::Voter if member != leader && voters > 3 && self.next_random().is_multiple_of(2) => change(1, member),
@@ -579,6 +597,7 @@ impl Simulation {
         let mut writes = std::mem::take(&mut node.writes).into_iter();
         writes.by_ref().take(complete_writes).for_each(|write| node.disk.apply_write(&write));
         if let Some(write) = writes.next().filter(|write| write.snapshot.is_none()) {
+            node.disk.recorded_end = node.disk.recorded_end.min(write.first_changed_offset().unwrap_or(i64::MAX));
             node.disk.append_entries(&write.entries[..torn_entries.min(write.entries.len())]);
         }
         node.engine = None;
@@ -592,7 +611,7 @@ impl Simulation {
     fn start(&mut self, at: usize) {
         let (seed, restore_end) = (self.next_random(), self.random_below(2 * self.log.len().max(1)));
         let node = &mut self.nodes[at];
-        if node.engine.is_some() || node.is_removed {
+        if node.engine.is_some() || node.is_removed || node.disk.has_lost_entries() {
             return;
         }
         // The node may restart from an outdated state machine. The Raft engine then returns the committed entries again
@@ -645,6 +664,9 @@ impl Simulation {
         (0..self.nodes.len()).for_each(|at| self.start(at));
         let goal = self.log.len() + 10;
         for _ in 0..CONVERGENCE_TIMEOUT_ROUNDS {
+            if !self.lost.is_empty() {
+                self.change_members()?;
+            }
             self.propose()?;
             self.run_round()?;
             let members: Vec<_> = self.leader().map(|at| self.nodes[at].state.members()).unwrap_or_default();

@@ -41,6 +41,17 @@ fn committed_entries_are_identical_and_never_lost() {
     assert!(committed > 50 * seeds && elections > seeds && changes > seeds / 2 && snapshots > seeds / 10);
 }
 
+#[test]
+fn members_that_lose_entries_are_replaced_and_no_committed_entry_is_lost() {
+    let mut losses = 0;
+    for seed in seeds().step_by(5) {
+        let mut sim = Simulation::new(seed);
+        let result = sim.run_with_lost_entries(if seed % 2 == 0 { 3 } else { 5 });
+        losses += result.unwrap_or_else(|error| panic!("seed {seed}: {error}\n{}", sim.trace_tail()));
+    }
+    assert!(losses > seeds().count() / 20, "only {losses} members lost entries");
+}
+
 /// A new Raft leader must count the time for which the previous leader was already silent before the election. The new
 /// controller can then fence that broker without waiting for another full timeout.
 #[test]

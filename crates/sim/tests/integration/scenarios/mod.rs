@@ -18,6 +18,7 @@ mod group_limits;
 mod groups;
 mod hangs;
 mod lost_files;
+mod lost_metadata;
 mod peer_fuzzing;
 mod peers;
 mod reconciler;

@@ -1,0 +1,172 @@
+//! Tests of cluster nodes whose metadata log or identity files are corrupt, missing or outdated (decision 0045).
+
+use std::path::Path;
+
+use chronik_env::fs::Disk;
+use chronik_env::sim_disk::{CrashMode, SimDisk};
+use chronik_metadata::Image;
+use chronik_metadata::record::QuorumMember;
+use chronik_sim::cluster::Cluster;
+use chronik_sim::files::{Files, read_files, write_files};
+use chronik_sim::script::Brokers;
+use tokio::time::{Duration, sleep};
+
+use crate::scenarios::client::Client;
+use crate::scenarios::three_nodes::{create_replicated_topic, run_cluster, until, wait_for};
+
+const METADATA_DIR: &str = "/data/__meta-0";
+const SEGMENT: &str = "00000000000000000000.log";
+/// The time in which two voters would elect a controller and start, several times over.
+const ELECTION_PERIOD: Duration = Duration::from_secs(15);
+
+async fn disk(brokers: &Brokers, node: usize) -> SimDisk {
+    brokers.with_cluster(move |cluster| cluster.disk(node)).await
+}
+
+async fn crash(brokers: &Brokers, node: usize, mode: CrashMode) {
+    brokers.with_cluster(move |cluster| cluster.crash(node, mode)).await;
+}
+
+async fn launch(brokers: &Brokers, node: usize) {
+    brokers.with_cluster(move |cluster| cluster.start(node)).await;
+}
+
+/// Waits until all nodes have started, are voters, and are in the ISR of topic `t`.
+async fn until_healthy(brokers: &Brokers) {
+    for node in 0..3 {
+        assert_eq!(brokers.wait_for_start(node).await, Ok(()));
+    }
+    let is_healthy = |image: &Image| {
+        image.quorum().filter(|member| member.role == QuorumMember::VOTER).count() == 3
+            && image.topic("t").is_some_and(|topic| topic.partitions()[0].isr().len() == 3)
+    };
+    for node in 0..3 {
+        until(brokers, node, "all nodes are voters and in sync", is_healthy).await;
+    }
+}
+
+/// Returns the member IDs of the three nodes, which must be running.
+async fn member_ids(brokers: &Brokers) -> Vec<u64> {
+    let image = brokers.with_cluster(|cluster| cluster.controllers()()[0].image()).await;
+    image.quorum().map(|member| member.member_id).collect()
+}
+
+async fn set_retention(brokers: &Brokers, node: usize) {
+    Client::new(brokers.connect(node).await).alter_config("t", "retention.ms", "123456789").await;
+}
+
+async fn until_retention_is_set(brokers: &Brokers, node: usize) {
+    let mut client = Client::new(brokers.connect(node).await);
+    let is_set = async { while client.config("t", "retention.ms").await != "123456789" {} };
+    wait_for(brokers, "the acknowledged config is visible", is_set).await;
+}
+
+fn change_segment(disk: &SimDisk, change: impl FnOnce(&mut Vec<u8>)) {
+    disk.corrupt(&Path::new(METADATA_DIR).join(SEGMENT), change).unwrap();
+}
+
+/// Commits an entry on only the controller and one voter. Both lose power, and `lose` then removes the entry from the
+/// voter's disk, given the voter's earlier files. The voter must not elect the third node.
+fn check_that_the_entry_survives(lose: fn(&SimDisk, &Files)) {
+    run_cluster(async move |brokers, [controller, voter, lagging]| {
+        create_replicated_topic(&brokers, &[controller, voter, lagging]).await;
+        until_healthy(&brokers).await;
+        let voter_disk = disk(&brokers, voter).await;
+        let earlier = read_files(&voter_disk, METADATA_DIR);
+        crash(&brokers, lagging, CrashMode::Process).await;
+        set_retention(&brokers, controller).await;
+        crash(&brokers, voter, CrashMode::KeepNone).await;
+        crash(&brokers, controller, CrashMode::KeepNone).await;
+        lose(&voter_disk, &earlier);
+
+        launch(&brokers, voter).await;
+        launch(&brokers, lagging).await;
+        sleep(ELECTION_PERIOD).await;
+        let results = move |cluster: &mut Cluster| [voter, lagging].map(|node| cluster.start_result(node));
+        assert_eq!(brokers.with_cluster(results).await, [None, None], "both nodes should wait for the controller");
+        launch(&brokers, controller).await;
+        until_healthy(&brokers).await;
+        until_retention_is_set(&brokers, voter).await;
+    });
+}
+
+#[test]
+fn voter_with_a_flipped_bit_in_its_last_entries_does_not_vote() {
+    check_that_the_entry_survives(|disk, earlier| {
+        change_segment(disk, |bytes| bytes[earlier[SEGMENT].len() + 30] ^= 1)
+    });
+}
+
+#[test]
+fn voter_whose_log_is_cut_at_a_batch_boundary_does_not_vote() {
+    check_that_the_entry_survives(|disk, earlier| change_segment(disk, |bytes| bytes.truncate(earlier[SEGMENT].len())));
+}
+
+#[test]
+fn voter_restored_from_a_copy_does_not_vote() {
+    check_that_the_entry_survives(|disk, earlier| write_files(disk, METADATA_DIR, earlier));
+}
+
+#[test]
+fn voter_without_its_metadata_directory_does_not_vote() {
+    check_that_the_entry_survives(|disk, _| write_files(disk, METADATA_DIR, &Files::new()));
+}
+
+#[test]
+fn node_repairs_corrupt_or_deleted_identity_and_metadata_files() {
+    let in_log = ["quorum-state", "partition.metadata", SEGMENT].map(|name| Path::new(METADATA_DIR).join(name));
+    let at_top_level = ["meta.properties", "quorum-members"].map(|name| Path::new("/data").join(name));
+    for path in in_log.into_iter().chain(at_top_level) {
+        run_cluster(async move |brokers, [controller, node, other]| {
+            create_replicated_topic(&brokers, &[controller, node, other]).await;
+            let node_disk = disk(&brokers, node).await;
+            for is_deleted in [false, true] {
+                until_healthy(&brokers).await;
+                crash(&brokers, node, CrashMode::Process).await;
+                match is_deleted {
+                    true => node_disk.remove_file(&path).unwrap(),
+                    false => node_disk.corrupt(&path, |bytes| bytes[25] ^= 1).unwrap(),
+                }
+                launch(&brokers, node).await;
+                assert_eq!(brokers.wait_for_start(node).await, Ok(()), "{}", path.display());
+            }
+            until_healthy(&brokers).await;
+        });
+    }
+}
+
+/// The node's disk has no evidence of a block-level rollback. The controller knows what the node has acknowledged.
+#[test]
+fn node_that_is_rolled_back_under_the_same_controller_rejoins_without_exiting() {
+    run_cluster(async |brokers, [controller, node, other]| {
+        create_replicated_topic(&brokers, &[controller, node, other]).await;
+        until_healthy(&brokers).await;
+        let (snapshot, before) = (disk(&brokers, node).await.image(CrashMode::KeepAll, 1), member_ids(&brokers).await);
+        set_retention(&brokers, controller).await;
+        until_retention_is_set(&brokers, node).await;
+        crash(&brokers, node, CrashMode::Process).await;
+        brokers.with_cluster(move |cluster| cluster.replace_disk_of_member(node, snapshot)).await;
+        launch(&brokers, node).await;
+        until_healthy(&brokers).await;
+        until_retention_is_set(&brokers, node).await;
+        assert_ne!(member_ids(&brokers).await, before, "the node should have a new member ID");
+    });
+}
+
+#[test]
+fn cluster_starts_after_all_nodes_are_moved_to_copies() {
+    run_cluster(async |brokers, nodes| {
+        create_replicated_topic(&brokers, &nodes).await;
+        set_retention(&brokers, nodes[0]).await;
+        for node in nodes {
+            crash(&brokers, node, CrashMode::Process).await;
+            let node_disk = disk(&brokers, node).await;
+            write_files(&node_disk, METADATA_DIR, &read_files(&node_disk, METADATA_DIR));
+        }
+        for node in nodes {
+            launch(&brokers, node).await;
+        }
+        until_healthy(&brokers).await;
+        until_retention_is_set(&brokers, nodes[0]).await;
+    });
+}
