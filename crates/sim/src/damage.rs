@@ -1,8 +1,10 @@
 //! Damages the disk of a broker that is down: corrupts its files, rolls it back or replaces it.
 
+use std::collections::BTreeSet;
+use std::io;
 use std::path::{Path, PathBuf};
 
-use chronik_env::fs::Disk;
+use chronik_env::fs::{Disk, read_file, replace_file};
 use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_metadata::record::QuorumMember;
 use chronik_protocol::batch::BatchHeader;
@@ -11,7 +13,7 @@ use chronik_protocol::rng::Rng;
 use crate::clients::TOPIC;
 use crate::cluster::{self, Cluster};
 use crate::files::{Files, read_files, write_files};
-use crate::plan::{FaultKind, Plan};
+use crate::plan::{FaultKind, Finale, Plan};
 
 pub const DATA_DIR: &str = "/data";
 const METADATA_DIR: &str = "/data/__meta-0";
@@ -20,10 +22,11 @@ const REPLACED_METADATA_MS: u64 = 600;
 /// The maximum interval between two snapshots of a bad node's disk, in simulated milliseconds.
 const MAX_SNAPSHOT_INTERVAL_MS: u64 = 4_000;
 
-/// A way in which a node loses durable data. [`FaultKind`] describes the variants.
+/// A way in which a node loses durable data. [`FaultKind`] and [`Finale`] describe the variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Damage {
     CorruptFiles,
+    Restore,
     Rollback,
     EmptyDisk,
 }
@@ -44,6 +47,9 @@ pub struct Saboteur {
     /// Earlier copies of the bad nodes' disks, or `None` if the plan has no rollbacks.
     snapshots: Option<Vec<(usize, SimDisk)>>,
     next_snapshot_ms: u64,
+    /// The bad nodes that have been ready since their metadata was last damaged. Two such faults on one node can hide
+    /// each other, so only these nodes get another.
+    intact: BTreeSet<usize>,
     /// The metadata log of a standalone broker at the previous [`Saboteur::run_with_replaced_metadata`].
     earlier_metadata: Files,
     rng: Rng,
@@ -51,39 +57,63 @@ pub struct Saboteur {
 
 impl Saboteur {
     pub fn new(plan: &Plan, rng: Rng) -> Self {
-        let snapshots = plan.kinds.contains(&FaultKind::Rollback).then(Vec::new);
+        let snapshots =
+            (plan.kinds.contains(&FaultKind::Restore) || plan.finale == Some(Finale::Rollback)).then(Vec::new);
         Saboteur {
             bad_nodes: plan.bad_nodes.clone(),
             snapshots,
             next_snapshot_ms: 0,
+            intact: BTreeSet::new(),
             earlier_metadata: Files::new(),
             rng,
         }
     }
 
-    /// Copies the disk of a bad node from time to time, whether or not its broker is running.
-    pub fn maybe_take_snapshot(&mut self, cluster: &Cluster) {
+    /// Notes which bad nodes are ready, and copies the disk of one from time to time.
+    pub fn observe(&mut self, cluster: &Cluster) {
+        if self.bad_nodes.is_empty() || !self.are_minority(cluster) {
+            return;
+        }
+        self.intact.extend(self.bad_nodes.iter().filter(|node| cluster.start_result(**node) == Some(Ok(()))));
         if let Some(snapshots) = self.snapshots.as_mut().filter(|_| self.next_snapshot_ms <= cluster.now_ms()) {
             let node = *self.rng.pick(&self.bad_nodes);
-            snapshots.push((node, cluster.disk(node).image(CrashMode::KeepAll, 0)));
+            snapshots
+                .extend(self.intact.contains(&node).then(|| (node, cluster.disk(node).image(CrashMode::KeepAll, 0))));
             self.next_snapshot_ms = cluster.now_ms() + self.rng.below(MAX_SNAPSHOT_INTERVAL_MS);
         }
     }
 
+    /// Returns whether the bad nodes are certain to be a minority of the voters.
+    fn are_minority(&self, cluster: &Cluster) -> bool {
+        let image = cluster.checker().lock().newest_image().unwrap_or_default();
+        image.quorum().filter(|member| member.role == QuorumMember::VOTER).count() > 2 * self.bad_nodes.len()
+    }
+
     /// Damages the disk of a bad node, unless the bad nodes could be a majority of the voters.
     pub fn damage(&mut self, cluster: &mut Cluster, node: usize, damage: Damage) {
-        let Some(image) = cluster.checker().lock().newest_image() else { return };
-        if image.quorum().filter(|member| member.role == QuorumMember::VOTER).count() <= 2 * self.bad_nodes.len() {
+        if !self.are_minority(cluster) {
             return;
         }
         cluster.trace().note(format_args!("DAMAGE {} {damage:?}", cluster::name(node)));
+        cluster.disk(node).set_capacity(u64::MAX / 2);
         match damage {
-            Damage::EmptyDisk => cluster.replace_disk_of_member(node, SimDisk::new(self.rng.next_u64())),
-            Damage::Rollback => {
+            Damage::EmptyDisk => {
+                self.intact.remove(&node);
+                self.snapshots.iter_mut().for_each(|snapshots| snapshots.retain(|(owner, _)| *owner != node));
+                cluster.replace_disk_of_member(node, SimDisk::new(self.rng.next_u64()));
+            }
+            Damage::Restore | Damage::Rollback => {
                 let own: Vec<_> = self.snapshots.iter().flatten().filter(|(owner, _)| *owner == node).collect();
-                if !own.is_empty() {
-                    let disk = self.rng.pick(&own).1.image(CrashMode::KeepAll, self.rng.next_u64());
-                    cluster.replace_disk_of_member(node, disk);
+                if own.is_empty() {
+                    return;
+                }
+                let snapshot = self.rng.pick(&own).1.image(CrashMode::KeepAll, self.rng.next_u64());
+                self.intact.remove(&node);
+                match damage {
+                    Damage::Restore => {
+                        restore_files(&snapshot, &cluster.disk(node)).expect("the disks should have no faults")
+                    }
+                    _ => cluster.replace_disk_of_member(node, snapshot),
                 }
             }
             Damage::CorruptFiles => {
@@ -106,6 +136,11 @@ impl Saboteur {
             return;
         }
         let path = rng.pick(&files).clone();
+        let is_metadata =
+            ["__meta", "meta.properties", "quorum-members"].iter().any(|name| path.to_string_lossy().contains(name));
+        if is_metadata && !self.intact.remove(&node) {
+            return;
+        }
         let parent = path.parent().unwrap_or(&path);
         let corruption =
             *rng.pick(&[FlipBit, FlipBit, FlipBitNearEnd, Truncate, TruncateAtBatch, Empty, Delete, DeleteDirectory]);
@@ -164,6 +199,18 @@ impl Saboteur {
         cluster.set_checked(0, true);
         Ok(())
     }
+}
+
+/// Replaces the data directory on `disk` with copies of the files on `backup`.
+fn restore_files(backup: &SimDisk, disk: &SimDisk) -> io::Result<()> {
+    disk.remove_dir_all(Path::new(DATA_DIR))?;
+    for path in files_below(backup, Path::new(DATA_DIR)) {
+        disk.create_dir_all(path.parent().unwrap_or(&path))?;
+        replace_file(disk, &path, &read_file(backup, &path, u64::MAX)?.unwrap_or_default())?;
+    }
+    // This makes the new directories durable too.
+    disk.crash(CrashMode::KeepAll);
+    Ok(())
 }
 
 fn files_below(disk: &SimDisk, directory: &Path) -> Vec<PathBuf> {

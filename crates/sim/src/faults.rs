@@ -174,7 +174,7 @@ impl FaultDriver {
         if has_changed {
             self.apply_active(cluster);
         }
-        self.saboteur.maybe_take_snapshot(cluster);
+        self.saboteur.observe(cluster);
         Ok(())
     }
 

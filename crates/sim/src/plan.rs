@@ -55,8 +55,8 @@ pub enum FaultKind {
     WrongClock,
     /// Files of a bad node get a flipped bit, or are truncated or deleted, while it is down.
     CorruptFiles,
-    /// The disk of a bad node is rolled back to an earlier snapshot.
-    Rollback,
+    /// The data directory of a bad node is restored from an earlier copy of its files.
+    Restore,
     /// The disk of a bad node is replaced with an empty one.
     EmptyDisk,
     /// The disk of a bad node ignores fsyncs of partition logs, and then loses power.
@@ -82,7 +82,7 @@ const LOCAL_FAULTS: [FaultKind; 11] = [
     FailingDisk,
 ];
 const CLUSTER_FAULTS: [FaultKind; 4] = [Partition, BrokenLinks, FlappingLinks, Dns];
-const DATA_LOSS_FAULTS: [FaultKind; 4] = [CorruptFiles, Rollback, EmptyDisk, IgnoredFsync];
+const DATA_LOSS_FAULTS: [FaultKind; 4] = [CorruptFiles, Restore, EmptyDisk, IgnoredFsync];
 
 /// A workload that a seed can enable in addition to the producers and consumers of the test topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -114,13 +114,16 @@ const WORKLOADS: [Workload; 10] = {
     [Topics, Configs, Commits, Group, ListOffsets, Reassignments, RecreatedTopic, Compaction, Retention, StaleRequests]
 };
 
-/// A liveness check that follows the faults.
+/// A last fault, which follows the random ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finale {
     /// This node stays down after the faults end, and the other nodes must serve without it.
     NodeStaysDown(usize),
     /// All disks fill up, and a topic must still be deletable.
     AllDisksFull,
+    /// The disk of a bad node is rolled back to a block-level snapshot while the other nodes are healthy. At other
+    /// times such a rollback can be undetectable (decision 0045).
+    Rollback,
 }
 
 /// Everything that a seed determines before its simulation starts. Times are in simulated milliseconds.
@@ -148,7 +151,7 @@ pub struct Plan {
     pub duration_ms: u64,
     /// The maximum one-way network latency.
     pub max_latency_ms: u64,
-    /// The liveness check that follows the faults, if any.
+    /// The fault that follows the random ones, if any.
     pub finale: Option<Finale>,
     /// The settings of all brokers.
     pub settings: Vec<(&'static str, String)>,
@@ -170,12 +173,13 @@ impl Plan {
         let loses_data = nodes >= 3 && rng.one_in(2);
         if loses_data {
             kinds.extend(choose(rng, &DATA_LOSS_FAULTS, 4));
-            kinds.insert(*rng.pick(&[CorruptFiles, CorruptFiles, CorruptFiles, Rollback, EmptyDisk]));
+            kinds.insert(*rng.pick(&[CorruptFiles, CorruptFiles, CorruptFiles, Restore, EmptyDisk]));
         }
         // A cluster may wait for a node that is down if another node has lost data.
         let finale = match rng.below(8) {
             0..3 if founders >= 3 && !loses_data => Some(Finale::NodeStaysDown(rng.below(nodes as u64) as usize)),
             3 => Some(Finale::AllDisksFull),
+            4 if loses_data => Some(Finale::Rollback),
             _ => None,
         };
         let needs_replicas = loses_data || matches!(finale, Some(Finale::NodeStaysDown(_)));
@@ -189,6 +193,7 @@ impl Plan {
             ("broker.heartbeat.interval.ms", number(&[300, 600])),
             ("broker.replacement.timeout.ms", number(&[3_000, 900_000, 900_000, 900_000])),
             ("unclean.recovery.timeout.ms", if loses_data { "-1" } else { "5000" }.to_owned()),
+            ("metadata.log.max.record.bytes.between.snapshots", number(&[3_000, 20_000, 20 << 20])),
             ("replica.lag.time.max.ms", number(&[1_500, 30_000])),
             ("leader.imbalance.check.interval.seconds", number(&[1, 3, 300])),
             ("group.min.session.timeout.ms", "1000".to_owned()),
@@ -325,10 +330,10 @@ impl Plan {
             }
             IgnoredFsync => vec![Fault::IgnoredFsync { node: *rng.pick(&self.bad_nodes) }],
             ReplacedMetadata => vec![Fault::ReplacedMetadata],
-            CorruptFiles | Rollback | EmptyDisk => {
+            CorruptFiles | Restore | EmptyDisk => {
                 let damage = match kind {
                     CorruptFiles => Damage::CorruptFiles,
-                    Rollback => Damage::Rollback,
+                    Restore => Damage::Restore,
                     _ => Damage::EmptyDisk,
                 };
                 // Other nodes go down at the same time, so that the damaged node can be the first to return.

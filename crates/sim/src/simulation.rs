@@ -19,7 +19,7 @@ use crate::clients::{
     stale_requests, topics,
 };
 use crate::cluster::{self, Cluster, Options};
-use crate::damage::Saboteur;
+use crate::damage::{Damage, Saboteur};
 use crate::faults::{Fault, FaultDriver, Outage};
 use crate::plan::{Finale, Plan, Workload};
 use crate::sim_env;
@@ -111,6 +111,14 @@ impl Simulation<'_> {
         if self.plan.workloads.contains(&Workload::Reassignments) {
             self.run_client("L1: a reassignment did not complete", "final-mover", reassignments::audit)?;
             self.wait_until("L1: the cluster did not converge after a reassignment", has_converged)?;
+        }
+        if self.plan.finale == Some(Finale::Rollback) {
+            // The node returns only when the other nodes have a controller and have committed entries without it.
+            let (node, outage) = (self.plan.bad_nodes[0], Outage::Crash(CrashMode::KeepNone));
+            self.set_faults(vec![Fault::Down { node, outage, damage: Some(Damage::Rollback) }])?;
+            self.run_client("L2: a healthy majority does not serve", "probe", probe)?;
+            self.set_faults(Vec::new())?;
+            self.wait_until("L1: the cluster did not converge after a rollback", has_converged)?;
         }
         self.run_client("L1: the final checks did not finish", "auditor", audit)?;
         if self.plan.finale == Some(Finale::AllDisksFull) {

@@ -17,6 +17,7 @@ fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
         Fault::ProducersUnknownToNewLeader => (plan.nodes > 1, &["D5"]),
         Fault::DeletedTopicLogReused => (has(Workload::RecreatedTopic), &["D"]),
         Fault::ElectionIgnoresLogs | Fault::IncompleteReplicaLeads => (corrupts, &["D"]),
+        Fault::LossyVoterVotes => (corrupts || plan.kinds.contains(&FaultKind::Restore), &["M", "G1"]),
         Fault::TombstonesRemovedEarly => (plan.nodes > 1 && has(Workload::Compaction), &["D14"]),
         Fault::OutdatedStrayReused => {
             (plan.nodes > 1 && has(Workload::Compaction) && has(Workload::Reassignments), &["D14"])
