@@ -140,6 +140,8 @@ pub struct BrokerConfig {
     pub unclean_leader_election_enable: bool,
     /// `unclean.recovery.timeout.ms`. `None` (-1) means that an election waits for offline replicas indefinitely.
     pub unclean_recovery_timeout_ms: Option<u64>,
+    /// `metadata.log.max.record.bytes.between.snapshots`
+    pub metadata_snapshot_bytes: u64,
     /// `replica.lag.time.max.ms`
     pub replica_lag_time_max_ms: i64,
     /// Whether `replica.selector.class` lets a consumer that sets `client.rack` fetch from a replica in its rack
@@ -293,6 +295,7 @@ impl BrokerConfig {
             leader_replication_throttled_rate: settings.long("leader.replication.throttled.rate"),
             unclean_leader_election_enable: settings.bool("unclean.leader.election.enable"),
             unclean_recovery_timeout_ms: optional_limit(settings, "unclean.recovery.timeout.ms"),
+            metadata_snapshot_bytes: get_u64(settings, "metadata.log.max.record.bytes.between.snapshots"),
             leader_balance_interval_ms: settings
                 .bool("auto.leader.rebalance.enable")
                 .then(|| get_u64(settings, "leader.imbalance.check.interval.seconds") * 1_000),

@@ -250,7 +250,8 @@ pub(super) async fn open(
     };
     OpenedLog::make_private(&*env.disk, &config.data_dir);
     let accepted_end = config.accepted_metadata_end;
-    let mut options = LocalOptions { recovery_point, accepted_end, ..LocalOptions::new(dir.last_shutdown()) };
+    let defaults = LocalOptions::new(dir.last_shutdown()).with_snapshot_bytes(config.metadata_snapshot_bytes);
+    let mut options = LocalOptions { recovery_point, accepted_end, ..defaults };
     let opener = Opener { env, config, dir, peers };
     // The loop runs at most twice, because the empty log that replaces a discarded one is never discarded.
     let UsableLog { opened, member } = loop {

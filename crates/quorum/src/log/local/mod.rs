@@ -83,13 +83,21 @@ impl LocalOptions {
             recovery_point: 0,
             accepted_end: None,
             snapshot_entries: 100_000,
-            snapshot_bytes: 64 << 20,
+            snapshot_bytes: 20 << 20,
             segment_bytes: 16 << 20,
             max_batch_bytes: 64 << 20,
             heartbeat_ms: 100,
             election_timeout_ms: 500,
             retained_bytes: 8 << 20,
         }
+    }
+
+    /// Sets the number of log bytes between snapshots. Segments and the entries in memory are limited to that size too,
+    /// because a snapshot could otherwise replace none of them.
+    pub fn with_snapshot_bytes(self, snapshot_bytes: u64) -> Self {
+        let segment_bytes = u64::from(self.segment_bytes).min(snapshot_bytes) as u32;
+        let retained_bytes = (self.retained_bytes as u64).min(snapshot_bytes) as usize;
+        LocalOptions { snapshot_bytes, segment_bytes, retained_bytes, ..self }
     }
 }
 
