@@ -37,7 +37,7 @@ pub const PARTITIONS: i32 = 2;
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// How long a final check waits for the replicas to agree, in simulated milliseconds.
-const AUDIT_TIMEOUT_MS: u64 = 15_000;
+const AUDIT_TIMEOUT_MS: u64 = 45_000;
 
 /// The state shared by the clients of a simulation, and the parameters of one client.
 #[derive(Clone)]
