@@ -101,6 +101,8 @@ pub enum Request {
     AllocateProducerIds(AllocateProducerIds),
     /// Advances the log start offset of a partition.
     ChangeLogStart(ChangeLogStart),
+    /// Advances the log start offsets of several partitions in one entry.
+    ChangeLogStarts(Vec<ChangeLogStart>),
     /// Bumps the leader epochs of partitions that may have lost records.
     RaiseLeaderEpochs(RaiseLeaderEpochs),
     /// Reports compaction progress, which may advance removal bounds.
@@ -253,6 +255,8 @@ pub enum Response {
     AllocateProducerIds(Result<ProducerIdBlock, AllocateProducerIdsError>),
     /// The resulting log start offset.
     ChangeLogStart(Result<Offset, ChangeLogStartError>),
+    /// The resulting log start offsets, in request order.
+    ChangeLogStarts(Vec<Result<Offset, ChangeLogStartError>>),
     /// The number of partitions whose leader epoch was bumped.
     RaiseLeaderEpochs(Result<u32, LimitError>),
     /// The result of recording the compaction progress.

@@ -21,7 +21,7 @@ impl Lane {
     pub(crate) fn of(request: &Request) -> Lane {
         match request {
             Request::CoordinatorWrite(_) => Lane::Groups,
-            Request::ElectLeaders(_) | Request::ChangeLogStart(_) => Lane::Admin,
+            Request::ElectLeaders(_) | Request::ChangeLogStart(_) | Request::ChangeLogStarts(_) => Lane::Admin,
             request if request.is_administrative() => Lane::Admin,
             _ => Lane::Cluster,
         }

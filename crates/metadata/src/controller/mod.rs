@@ -385,6 +385,9 @@ impl Controller {
             Request::DeleteAcls(r) => Response::DeleteAcls(builder.delete_acls(r)),
             Request::UpdateFeatures(r) => Response::UpdateFeatures(builder.update_features(r)),
             Request::ChangeLogStart(r) => Response::ChangeLogStart(builder.change_log_start(r)),
+            Request::ChangeLogStarts(all) => {
+                Response::ChangeLogStarts(all.into_iter().map(|r| builder.change_log_start(r)).collect())
+            }
             Request::CoordinatorWrite(r) => r.not_coordinator_response(),
             Request::JoinQuorum(r) => {
                 let joined = builder.join_quorum(r, &self.activation);

@@ -28,6 +28,7 @@ impl Request {
             }),
             Request::CreatePartitions(r) => (r.topics.len(), r.topics.iter().map(|topic| valid(topic.count)).sum()),
             Request::ElectLeaders(r) => (0, r.partitions.as_ref().map_or(0, |partitions| partitions.len())),
+            Request::ChangeLogStarts(all) => (0, all.len()),
             Request::DeleteTopics(r) => (r.topics.len(), 0),
             Request::SetConfigs(r) => (r.resources.iter().map(|resource| resource.changes.len().max(1)).sum(), 0),
             Request::AlterQuotas(r) => (r.entries.iter().map(|entry| entry.changes.len().max(1)).sum(), 0),
