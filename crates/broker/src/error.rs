@@ -46,7 +46,7 @@ pub enum StartError {
         /// value lets the node start without the missing metadata.
         log_end_offset: Offset,
     },
-    /// A checkpoint file cannot be read or is malformed.
+    /// A checkpoint file cannot be read.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     /// An I/O error occurred during startup recovery of the data directory.

@@ -123,6 +123,11 @@ pub(crate) fn start(broker: &Arc<MaintenanceContext>) {
     schedule_blocking(broker, Pool::Background, scan_lock, retention_interval, |broker| {
         broker.partitions.apply_retention(&broker.controller.image())
     });
+    schedule_with_delay(
+        broker,
+        |_| CHECK_INTERVAL,
+        |broker| async move { broker.partitions.advance_log_starts().await },
+    );
 }
 
 /// Runs `work` on `pool` every `period`. Tasks that share `lock` never run concurrently.

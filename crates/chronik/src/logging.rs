@@ -89,6 +89,7 @@ const LOGGERS: &[&str] = &[
     "chronik_quorum.log.raft.elections",
     "chronik_storage",
     "chronik_storage.epoch_repair",
+    "chronik_storage.recovery",
     "chronik_storage.shared",
 ];
 

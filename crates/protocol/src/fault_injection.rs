@@ -24,11 +24,16 @@ pub enum Fault {
     OutdatedStrayReused,
     /// A voter that may have lost metadata log entries votes and campaigns as usual.
     LossyVoterVotes,
+    /// A replica whose files were lost or set aside does not count as incomplete, so it stays in the ISR and can lead.
+    ReplicaLossUnnoticed,
+    /// A replica that lost its first segments starts its log after them, and as the leader makes its followers adopt
+    /// that log start offset.
+    LocalLogStartTrusted,
 }
 
 impl Fault {
     /// All faults that can be injected.
-    pub const ALL: [Fault; 7] = [
+    pub const ALL: [Fault; 9] = [
         Fault::ProducersUnknownToNewLeader,
         Fault::DeletedTopicLogReused,
         Fault::ElectionIgnoresLogs,
@@ -36,6 +41,8 @@ impl Fault {
         Fault::TombstonesRemovedEarly,
         Fault::OutdatedStrayReused,
         Fault::LossyVoterVotes,
+        Fault::ReplicaLossUnnoticed,
+        Fault::LocalLogStartTrusted,
     ];
 }
 

@@ -135,29 +135,28 @@ impl Follower {
         })
     }
 
-    /// Returns whether this follower, on broker `local_id`, may reset its log to replicate the whole partition again.
-    /// This is used after the follower has lost all its files.
+    /// Returns whether this follower, on broker `local_id`, may discard committed records in order to replicate them
+    /// again. This is used if its log has a range that cannot be repaired in place.
     ///
-    /// A reset requires all of the following:
-    /// - The log is empty, because any records in it might be the last copy.
+    /// The caller must check that the follower is not in the ELR, and that the leader can read those records. All of
+    /// the following must also be true:
     /// - Another broker is the leader, and the follower is in the current leader epoch.
     /// - The follower is not in the ISR.
     /// - The follower is not about to join the ISR: it has not fetched for twice `max_lag_ms`. A leader only adds
     ///   followers that fetched within `max_lag_ms`, and the extra time lets a pending ISR change complete.
     ///
-    /// `since_fetch_ms` is the time since the last fetch, or `None` if there was none since the log was opened.
-    pub fn can_reset(
+    /// `since_fetch_ms` is the time since the last fetch, or `None` if there was none in this leader epoch.
+    pub fn can_discard(
         &self,
         local_id: BrokerId,
         leader: BrokerId,
         assignment: &Assignment<'_>,
-        log: &LogState,
         since_fetch_ms: Option<i64>,
         max_lag_ms: i64,
     ) -> bool {
         let can_refetch = leader >= 0 && leader != local_id && !assignment.isr.contains(&local_id);
         let is_idle = since_fetch_ms.is_none_or(|since_fetch_ms| since_fetch_ms > max_lag_ms.saturating_mul(2));
-        assignment.leader_epoch == self.epoch && log.start == log.end && can_refetch && is_idle
+        assignment.leader_epoch == self.epoch && can_refetch && is_idle
     }
 
     /// Returns whether the response to the fetch `request` still applies to the local log.

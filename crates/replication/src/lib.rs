@@ -41,9 +41,11 @@ mod isr;
 mod leader;
 mod log_state;
 mod read_replica;
+mod repair;
 mod replica;
 
 pub use follower::{FetchReply, Follower, FollowerAction, LeaderOffsets, OffsetChanges};
 pub use isr::{AlterPartition, Assignment, IsrMember};
 pub use leader::{Acks, Leader, NotEnoughReplicas, Registration, ReplicaFetch, ReplicaFetchError, ReplicaFetchResult};
 pub use log_state::{EpochEnd, FetchPosition, LogState};
+pub use repair::{RepairFailure, RepairVerdict};

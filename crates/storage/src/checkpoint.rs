@@ -1,4 +1,6 @@
-//! Kafka's text checkpoint format: a version line (0), an entry count, then one entry per line.
+//! Kafka's text checkpoint format: a version line (0), an entry count, then one entry per line. Chronik adds a last
+//! line with the CRC-32C of the preceding text, because a flipped bit can turn one valid offset into another. A file
+//! without that line is accepted, because earlier versions did not write it.
 //!
 //! The offset checkpoints of a data directory contain `topic partition offset` entries. A partition's leader epoch
 //! checkpoint contains `epoch start-offset` entries and is managed by [`crate::epochs`]. Parsing is strict: any
@@ -18,9 +20,6 @@ pub const RECOVERY_POINT: &str = "recovery-point-offset-checkpoint";
 /// File name of the log start offset checkpoint, which is needed when a log start offset is above the first offset on
 /// disk.
 pub const LOG_START: &str = "log-start-offset-checkpoint";
-/// File name of the checkpoint for partitions whose oldest segment files were lost. It records the offset at which each
-/// such log started after the loss. Kafka has no such file.
-pub const LOST_START: &str = "lost-start-checkpoint";
 /// File name of the log cleaner checkpoint. Each partition is compacted up to its offset in this file.
 pub const CLEANER: &str = "cleaner-offset-checkpoint";
 /// File name of the high watermark checkpoint.
@@ -28,6 +27,8 @@ pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";
 
 /// The maximum size of a checkpoint file in bytes, enough for a million partitions with maximum-length topic names.
 const MAX_FILE_BYTES: u64 = 512 << 20;
+/// The length in bytes of the line that contains the checksum.
+const CHECKSUM_LINE_BYTES: usize = "# crc32c 00000000\n".len();
 
 /// Checkpointed offsets, keyed by topic name and partition index.
 pub type Offsets = BTreeMap<(String, i32), i64>;
@@ -43,7 +44,7 @@ pub enum CheckpointError {
         /// The version found in the file.
         version: i64,
     },
-    /// A line is invalid, missing or unexpected.
+    /// A line is invalid, missing or unexpected. A wrong checksum makes the last line invalid.
     #[error("{}: malformed checkpoint at line {line}", file.display())]
     Malformed {
         /// The path of the checkpoint.
@@ -65,11 +66,11 @@ pub enum CheckpointError {
 ///
 /// # Errors
 ///
-/// Returns [`CheckpointError`] if the file cannot be read, has an unsupported version, or has a malformed or duplicate
-/// entry.
+/// Returns [`CheckpointError`] if the file cannot be read, has an unsupported version or a wrong checksum, or has a
+/// malformed or duplicate entry.
 pub fn read_offsets(disk: &dyn Disk, path: &Path) -> Result<Offsets, CheckpointError> {
     let mut offsets = Offsets::new();
-    read(disk, path, |fields| {
+    read(disk, path, 0, |fields| {
         let [topic, partition, offset] = fields else { return false };
         let (Ok(topic), Some(partition), Some(offset)) =
             (TopicName::new(topic), parse_number(partition), parse_number(offset))
@@ -91,7 +92,17 @@ pub fn write_offsets(disk: &dyn Disk, path: &Path, offsets: &Offsets) -> io::Res
     for ((topic, partition), offset) in offsets {
         _ = writeln!(text, "{topic} {partition} {offset}");
     }
-    replace_file(disk, path, text.as_bytes())
+    replace_file(disk, path, &with_checksum(text, 0))
+}
+
+/// Appends the checksum line to `text`. The computation of the checksum starts from `seed`.
+pub(crate) fn with_checksum(text: String, seed: u32) -> Vec<u8> {
+    let line = checksum_line(text.as_bytes(), seed);
+    (text + &line).into_bytes()
+}
+
+fn checksum_line(text: &[u8], seed: u32) -> String {
+    format!("# crc32c {:08x}\n", crc32c::crc32c_append(seed, text))
 }
 
 /// Parses a non-negative decimal integer that consists of ASCII digits only.
@@ -103,16 +114,24 @@ pub(crate) fn parse_number<T: TryFrom<i64>>(text: &str) -> Option<T> {
 }
 
 /// Reads a checkpoint and passes the fields of each entry to `entry`, which returns `false` to reject the line. Returns
-/// whether the file exists.
-pub(crate) fn read(disk: &dyn Disk, path: &Path, entry: impl FnMut(&[&str]) -> bool) -> Result<bool, CheckpointError> {
+/// whether the file has a checksum, or `None` if it does not exist. `seed` is the one passed to [`with_checksum`].
+pub(crate) fn read(
+    disk: &dyn Disk,
+    path: &Path,
+    seed: u32,
+    entry: impl FnMut(&[&str]) -> bool,
+) -> Result<Option<bool>, CheckpointError> {
     let bytes =
         read_file(disk, path, MAX_FILE_BYTES).map_err(|error| CheckpointError::Io { file: path.to_owned(), error })?;
-    let Some(bytes) = bytes else { return Ok(false) };
-    parse(&bytes, entry).map_err(|error| match error {
+    let Some(bytes) = bytes else { return Ok(None) };
+    let (text, last_line) = bytes.split_at(bytes.len().saturating_sub(CHECKSUM_LINE_BYTES));
+    let has_checksum = last_line == checksum_line(text, seed).as_bytes();
+    // A line with a wrong checksum stays in the text, and the parser rejects it.
+    parse(if has_checksum { text } else { &bytes[..] }, entry).map_err(|error| match error {
         ParseError::Version(version) => CheckpointError::UnknownVersion { file: path.to_owned(), version },
         ParseError::Line(line) => CheckpointError::Malformed { file: path.to_owned(), line },
     })?;
-    Ok(true)
+    Ok(Some(has_checksum))
 }
 
 enum ParseError {

@@ -1,7 +1,8 @@
 //! Repair of a corrupt leader epoch in a batch header. The batch CRC does not cover this field.
 //!
-//! `leader-epoch-checkpoint` has no checksum either. A batch's epoch is therefore overwritten from the checkpoint only
-//! if it violates the rule that epochs never decrease (KIP-101) and the adjacent batches agree with the checkpoint.
+//! A batch's epoch is overwritten from `leader-epoch-checkpoint` only if the adjacent batches agree with the
+//! checkpoint. The checkpoint can lack the latest epochs, and an old file has no checksum. In those cases, the batch's
+//! epoch must also violate the rule that epochs never decrease (KIP-101).
 
 use std::io;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use tracing::warn;
 use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::OpenError;
 use crate::names;
+use crate::options::LastShutdown;
 use crate::reader::scan_from;
 use crate::recovery::Recoverer;
 use crate::scan::{Scan, ScanItem};
@@ -38,7 +40,9 @@ impl Shared {
         let scans = segments[first..]
             .iter()
             .map(|segment| scan_from(self, segment, (offset - 1).max(segment.base_offset), &corrupt_ranges));
-        let Some(corrupt) = find_corrupt_epoch(scans, offset, &self.epochs.load(), i32::MAX)? else { return Ok(false) };
+        let epochs = self.epochs.load();
+        let known_to = if self.are_epochs_verified { epochs.latest() } else { i32::MIN };
+        let Some(corrupt) = find_corrupt_epoch(scans, offset, &epochs, known_to, i32::MAX)? else { return Ok(false) };
         let _truncation_guard = self.truncation_lock.lock();
         if !Arc::ptr_eq(&segments, &self.segments.load()) || self.is_abandoned() {
             return Ok(false);
@@ -56,12 +60,24 @@ impl Recoverer<'_> {
         let is_new =
             |entry: &&EpochEntry| entry.epoch > checkpointed.latest() && entry.epoch <= self.options.max_leader_epoch;
         walked.entries().iter().filter(is_new).for_each(|entry| extended.insert(*entry));
-        Ok(self.repair_first_mismatch(checkpointed, walked)? || self.repair_first_mismatch(&extended, walked)?)
+        let known_to = match self.last_shutdown {
+            _ if !self.are_epochs_verified => i32::MIN,
+            // Closing a log writes all of its epochs to the checkpoint.
+            LastShutdown::Clean if self.options.replica.is_some() => i32::MAX,
+            _ => checkpointed.latest(),
+        };
+        Ok(self.repair_first_mismatch(checkpointed, walked, known_to)?
+            || self.repair_first_mismatch(&extended, walked, i32::MIN)?)
     }
 
     /// Tries to repair the leader epoch of the first batch for which the checkpoint file (`checkpointed`) and the
     /// recovery scan (`walked`) disagree.
-    fn repair_first_mismatch(&self, checkpointed: &EpochCache, walked: &EpochCache) -> Result<bool, OpenError> {
+    fn repair_first_mismatch(
+        &self,
+        checkpointed: &EpochCache,
+        walked: &EpochCache,
+        known_to: i32,
+    ) -> Result<bool, OpenError> {
         let starts = checkpointed.entries().iter().chain(walked.entries()).map(|entry| entry.start_offset);
         let differs = |offset: &i64| checkpointed.at(*offset).is_some_and(|epoch| walked.at(*offset) != Some(epoch));
         let Some(offset) = starts.filter(differs).min() else { return Ok(false) };
@@ -70,18 +86,19 @@ impl Recoverer<'_> {
                 self.disk().open(&self.shared.dir.join(names::log(segment_file.base_offset)), OpenMode::ReadWrite)?;
             Ok(Scan::new(file, segment_file.len, segment_file.base_offset, i64::MAX, offset - 1, &self.corrupt_ranges))
         });
-        let found = find_corrupt_epoch(scans, offset, checkpointed, self.options.max_leader_epoch);
+        let found = find_corrupt_epoch(scans, offset, checkpointed, known_to, self.options.max_leader_epoch);
         let done = found.and_then(|found| found.map(|corrupt| corrupt.repair(self.shared)).transpose());
         Ok(done.map_err(OpenError::io(&self.shared.dir))?.is_some())
     }
 }
 
 /// Returns the batch that starts at `offset` if its leader epoch is provably corrupt. `scans` must cover consecutive
-/// segments, starting before that batch.
+/// segments, starting before that batch. `epochs` is known to contain all of the log's epochs up to `known_to`.
 fn find_corrupt_epoch(
     scans: impl Iterator<Item = io::Result<Scan>>,
     offset: i64,
     epochs: &EpochCache,
+    known_to: i32,
     max_epoch: i32,
 ) -> io::Result<Option<CorruptEpoch>> {
     let Some(epoch) = epochs.at(offset) else { return Ok(None) };
@@ -115,7 +132,10 @@ fn find_corrupt_epoch(
     // bit.
     let is_certain =
         |header: &BatchHeader| after.is_some() || (header.partition_leader_epoch ^ epoch).count_ones() == 1;
-    Ok(suspect.filter(|suspect| is_confirmed && is_impossible(&suspect.header) && is_certain(&suspect.header)))
+    let is_disproved =
+        |header: &BatchHeader| header.partition_leader_epoch <= known_to && !epochs.matches_batch(header);
+    let is_corrupt = |header: &BatchHeader| is_disproved(header) || is_impossible(header) && is_certain(header);
+    Ok(suspect.filter(|suspect| is_confirmed && is_corrupt(&suspect.header)))
 }
 
 impl CorruptEpoch {

@@ -1,10 +1,14 @@
 //! The leader epoch cache (KIP-101, KIP-279, KIP-320) and its `leader-epoch-checkpoint` file.
+//!
+//! The file's checksum also covers the topic ID. A valid file therefore identifies the topic of a partition directory
+//! whose `partition.metadata` is corrupt.
 
 use std::fmt::Write;
 use std::path::Path;
 
 use chronik_env::fs::Disk;
 use chronik_protocol::batch::BatchHeader;
+use chronik_protocol::types::TopicId;
 
 use crate::checkpoint::{self, CheckpointError, parse_number};
 
@@ -26,10 +30,15 @@ pub struct EpochCache {
 }
 
 impl EpochCache {
-    /// Reads the leader epoch checkpoint in `dir`. Returns `None` if the file does not exist.
-    pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<EpochCache>, CheckpointError> {
+    /// Reads the leader epoch checkpoint in `dir`, and also returns whether it has a checksum. Returns `None` if the
+    /// file does not exist.
+    pub(crate) fn read(
+        disk: &dyn Disk,
+        dir: &Path,
+        topic_id: TopicId,
+    ) -> Result<Option<(EpochCache, bool)>, CheckpointError> {
         let mut cache = EpochCache::default();
-        let exists = checkpoint::read(disk, &dir.join(FILE_NAME), |fields| {
+        let has_checksum = checkpoint::read(disk, &dir.join(FILE_NAME), checksum_seed(topic_id), |fields| {
             let [epoch, start_offset] = fields else { return false };
             let (Some(epoch), Some(start_offset)) = (parse_number(epoch), parse_number(start_offset)) else {
                 return false;
@@ -39,16 +48,16 @@ impl EpochCache {
             cache.entries.push(EpochEntry { epoch, start_offset });
             increases
         })?;
-        Ok(exists.then_some(cache))
+        Ok(has_checksum.map(|has_checksum| (cache, has_checksum)))
     }
 
     /// Encodes the cache in the checkpoint file format.
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self, topic_id: TopicId) -> Vec<u8> {
         let mut text = format!("0\n{}\n", self.entries.len());
         for entry in &self.entries {
             _ = writeln!(text, "{} {}", entry.epoch, entry.start_offset);
         }
-        text.into_bytes()
+        checkpoint::with_checksum(text, checksum_seed(topic_id))
     }
 
     /// Returns the entries in ascending order.
@@ -137,4 +146,8 @@ impl EpochCache {
         let epoch = next.checked_sub(1).map_or(requested_epoch, |floor| self.entries[floor].epoch);
         (epoch, end)
     }
+}
+
+fn checksum_seed(topic_id: TopicId) -> u32 {
+    crc32c::crc32c(topic_id.as_bytes())
 }

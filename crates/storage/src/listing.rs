@@ -35,7 +35,7 @@ pub(crate) struct Listing {
     /// removes the indexes first.
     ///
     /// Their index files are kept as evidence until the loss is recorded in the `damaged-ranges` file. Segments lost
-    /// from the start of the log need no such record, because the log then starts after them.
+    /// from the start of the log need no such evidence, because the log start offset reveals the loss.
     pub lost: Vec<i64>,
     /// Whether the directory has a `damaged-ranges` file, which lists the corrupt or missing parts of the log.
     pub has_corrupt_ranges: bool,

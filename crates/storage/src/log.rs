@@ -44,7 +44,7 @@ const SMALL_SEGMENT_BYTES: u64 = 32 << 10;
 pub struct Log {
     pub(crate) shared: Arc<Shared>,
     pub(crate) options: LogOptions,
-    topic_id: TopicId,
+    pub(crate) topic_id: TopicId,
     /// Whether the last segment accepts appends. If not, the next append creates a new segment.
     pub(crate) appendable: bool,
     /// The maximum timestamp of the first batch in the active segment, or `None` if it has not been read yet.
@@ -96,11 +96,12 @@ impl Log {
     /// Opens and recovers the log in the partition directory `dir`.
     ///
     /// A missing directory yields an empty log that starts at the larger of the two `checkpointed` offsets. No files
-    /// are created until the first append. `now_ms` is the wall-clock time in milliseconds.
+    /// are created until the first append. [`LogOptions::replica`] changes this for a log that has lost records.
+    /// `now_ms` is the wall-clock time in milliseconds.
     ///
     /// # Errors
     ///
-    /// Returns [`OpenError`] if the directory belongs to another topic ID, `partition.metadata` is malformed, a file
+    /// Returns [`OpenError`] if the directory belongs to another topic ID or its topic cannot be determined, a file
     /// has an unsupported version, or an I/O error occurs. Corrupt records are reported in [`RecoveryReport`] instead.
     pub fn open_in(
         files: &FileCache,
@@ -111,8 +112,9 @@ impl Log {
         last_shutdown: LastShutdown,
         now_ms: i64,
     ) -> Result<(Log, RecoveryReport), OpenError> {
-        let shared = Shared::new(files.clone(), dir, options.index_interval_bytes);
+        let mut shared = Shared::new(files.clone(), dir, options.index_interval_bytes);
         let (opened, recovery) = recover(&shared, topic_id, &options, checkpointed, last_shutdown, now_ms)?;
+        shared.are_epochs_verified = opened.are_epochs_verified;
         shared.segments.store(Arc::new(opened.segments));
         shared.corrupt_ranges.store(Arc::new(opened.corrupt_ranges));
         shared.set_log_start(opened.log_start);
@@ -335,7 +337,7 @@ impl Log {
 
     pub(crate) fn write_epochs(&mut self) {
         self.has_new_epoch = false;
-        self.unsynced.schedule_write(self.shared.dir.join(epochs::FILE_NAME), self.epochs.encode());
+        self.unsynced.schedule_write(self.shared.dir.join(epochs::FILE_NAME), self.epochs.encode(self.topic_id));
     }
 
     pub(crate) fn last_segment(&self) -> Option<Arc<Segment>> {

@@ -27,6 +27,20 @@ pub struct LogOptions {
     /// The partition's latest leader epoch at the time the log is opened. Recovery uses it to distinguish a corrupt
     /// epoch in the last batch from the start of a new epoch.
     pub max_leader_epoch: i32,
+    /// The state of the partition at the time the log is opened, or `None` if this log is its only copy.
+    ///
+    /// Recovery is stricter with a log that another replica can restore. It records every lost or truncated segment as
+    /// a missing range, including the first one, and treats batch headers that it cannot confirm as corrupt.
+    pub replica: Option<ReplicaOptions>,
+}
+
+/// The metadata against which recovery checks one replica of a replicated partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicaOptions {
+    /// The log start offset in the cluster metadata. The log is expected to have all records from this offset on.
+    pub log_start_offset: i64,
+    /// Whether `cleanup.policy` includes `compact`, in which case an offset gap is no evidence of lost records.
+    pub is_compacted: bool,
 }
 
 impl Default for LogOptions {
@@ -44,6 +58,7 @@ impl Default for LogOptions {
             delete: true,
             producer_id_expiration_ms: 24 * 3600 * 1000,
             max_leader_epoch: i32::MAX,
+            replica: None,
         }
     }
 }

@@ -64,6 +64,15 @@ pub struct SequencedBatch {
 }
 
 impl SequencedBatch {
+    fn of(header: &BatchHeader) -> Self {
+        SequencedBatch {
+            last_sequence: header.last_sequence(),
+            last_offset: header.last_offset(),
+            offset_delta: header.last_offset_delta,
+            timestamp: header.max_timestamp,
+        }
+    }
+
     /// Returns the sequence number of the first record.
     pub fn first_sequence(&self) -> i32 {
         match self.last_sequence.checked_sub(self.offset_delta) {
@@ -195,24 +204,31 @@ impl ProducerStates {
             state.current_txn_first_offset = -1;
             return;
         }
-        state.push(SequencedBatch {
-            last_sequence: header.last_sequence(),
-            last_offset: header.last_offset(),
-            offset_delta: header.last_offset_delta,
-            timestamp: header.max_timestamp,
-        });
+        state.push(SequencedBatch::of(header));
     }
 
     /// Updates the producer state with a batch that was fetched again from another replica to replace corrupt data.
-    /// Does nothing if the producer already has a later batch. Returns whether the state was updated.
-    pub(crate) fn update_if_latest(&mut self, header: &BatchHeader, last_seen_ms: i64) -> bool {
-        let latest_batch = self.states.get(&header.producer_id).and_then(|state| state.batches.back());
-        let is_newest =
-            header.has_producer_id() && latest_batch.is_none_or(|last| last.last_offset < header.base_offset);
-        if is_newest {
+    /// Returns whether the state changed, which it does if the batch is one of its producer's most recent ones.
+    pub(crate) fn restore(&mut self, header: &BatchHeader, last_seen_ms: i64) -> bool {
+        let has_later_batch = |state: &&mut ProducerState| {
+            state.batches.back().is_some_and(|last| last.last_offset >= header.base_offset)
+        };
+        let Some(state) = self.states.get_mut(&header.producer_id).filter(has_later_batch) else {
             self.update(header, last_seen_ms);
+            return header.has_producer_id();
+        };
+        let Err(at) = state.batches.binary_search_by_key(&header.last_offset(), |batch| batch.last_offset) else {
+            return false;
+        };
+        let is_full = state.batches.len() == BATCHES_TO_RETAIN;
+        if state.epoch != header.producer_epoch || header.is_control() || (is_full && at == 0) {
+            return false;
         }
-        is_newest
+        state.batches.insert(at, SequencedBatch::of(header));
+        if is_full {
+            state.batches.pop_front();
+        }
+        true
     }
 
     /// Removes the producers that have been idle for `producer.id.expiration.ms` and have no open transaction.

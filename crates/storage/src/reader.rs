@@ -176,10 +176,10 @@ impl LogReader {
             if segment.base_offset >= before {
                 break;
             }
-            if let Some(position) =
+            if let Some(location) =
                 locate(&self.shared, segment, from, &corrupt_ranges).map_err(|error| error.in_segment(segment))?
             {
-                let read = self.read_at(segment, position, from, max_bytes, at_least_one, before, &corrupt_ranges);
+                let read = self.read_at(segment, location, from, max_bytes, at_least_one, before, &corrupt_ranges);
                 return read.map_err(|error| error.in_segment(segment));
             }
         }
@@ -200,7 +200,7 @@ impl LogReader {
     fn read_at(
         &self,
         segment: &Arc<Segment>,
-        position: u64,
+        (position, expected): (u64, i64),
         from: i64,
         max_bytes: usize,
         at_least_one: bool,
@@ -214,25 +214,26 @@ impl LogReader {
         let left = usize::try_from(end - position.min(end)).unwrap_or(usize::MAX);
         let want = max_bytes.max(if at_least_one { HEADER_LEN } else { 0 }).min(left);
         let block = self.pread(&*file, position, want)?;
-        let mut batches = self.collector(segment, before);
-        match batches.take(&block.as_ref()[..want], from) {
-            CollectResult::Some if batches.len <= max_bytes || at_least_one => {
-                segment.add_hint(batches.expected, position + batches.len as u64);
-                segment.mark_verified(position, position + batches.len as u64);
-                // The result must not keep a much larger buffer alive, because the caller counts only the returned
-                // bytes toward its memory use and may hold them for a long time.
-                Ok(block.freeze_compact(batches.len))
+        let mut batches = self.collector(segment, expected, before);
+        let finish = |mut batches: BatchCollector, block: Block| -> Result<Bytes, AttemptError> {
+            batches.remove_misplaced_batch(&*file, position, left)?;
+            if batches.len == 0 {
+                return Err(AttemptError::InvalidBatch(segment.clone(), position));
             }
+            segment.add_hint(batches.expected, position + batches.len as u64);
+            segment.mark_verified(position, position + batches.len as u64);
+            // The result must not keep a much larger buffer alive, because the caller counts only the returned bytes
+            // toward its memory use and may hold them for a long time.
+            Ok(block.freeze_compact(batches.len))
+        };
+        match batches.take(&block.as_ref()[..want], from) {
+            CollectResult::Some if batches.len <= max_bytes || at_least_one => finish(batches, block),
             CollectResult::None if left < HEADER_LEN => Err(AttemptError::InvalidBatch(segment.clone(), position)),
             CollectResult::Some | CollectResult::None => Ok(Bytes::new()),
             CollectResult::Partial(size) if at_least_one && size <= left => {
                 let block = self.pread(&*file, position, size)?;
                 match batches.take(&block.as_ref()[..size], from) {
-                    CollectResult::Some => {
-                        segment.add_hint(batches.expected, position + size as u64);
-                        segment.mark_verified(position, position + size as u64);
-                        Ok(block.freeze_compact(size))
-                    }
+                    CollectResult::Some => finish(batches, block),
                     _ => Err(AttemptError::InvalidBatch(segment.clone(), position)),
                 }
             }
@@ -278,7 +279,7 @@ impl LogReader {
         }
         let segments = self.shared.segments.load();
         let segment = &segments[segments.partition_point(|segment| segment.base_offset <= from).checked_sub(1)?];
-        let offset = locate(&self.shared, segment, from, &[]).ok()??;
+        let (offset, expected) = locate(&self.shared, segment, from, &[]).ok()??;
         let file = segment.file(&self.shared).ok()?;
         let left =
             usize::try_from(segment.size().min(segment.verified_end(offset)).checked_sub(offset)?).ok()?.min(max_bytes);
@@ -287,7 +288,7 @@ impl LogReader {
         }
         let lease = self.shared.files.lease_slice()?;
         file.prefetch(offset, left);
-        let mut batches = self.collector(segment, before);
+        let mut batches = self.collector(segment, expected, before);
         let mut header = [0; HEADER_LEN];
         let mut headers_read = 0;
         while batches.len + HEADER_LEN <= left {
@@ -311,11 +312,10 @@ impl LogReader {
         Some(BatchSlice { bytes: FileSlice { file, offset, len: batches.len, lease }, next_offset: batches.expected })
     }
 
-    /// Returns an empty batch collector for `segment`.
-    fn collector(&self, segment: &Segment, before: i64) -> BatchCollector {
+    /// Returns an empty batch collector for `segment`. `expected` is the minimum base offset of the first batch.
+    fn collector(&self, segment: &Segment, expected: i64, before: i64) -> BatchCollector {
         let limit = self.shared.upper_bound(segment.base_offset).unwrap_or_else(|| self.shared.end());
-        let base_offset = segment.base_offset;
-        BatchCollector { base_offset, expected: base_offset, before, limit, len: 0 }
+        BatchCollector { base_offset: segment.base_offset, expected, before, limit, len: 0, before_gap: None }
     }
 }
 
@@ -328,6 +328,8 @@ struct BatchCollector {
     /// The exclusive upper bound of the segment's offsets. A header that exceeds it is invalid.
     limit: i64,
     len: usize,
+    /// If an offset gap precedes the last collected batch, the values of `len` and `expected` before that batch.
+    before_gap: Option<(usize, i64)>,
 }
 
 enum CollectResult {
@@ -370,20 +372,36 @@ impl BatchCollector {
     }
 
     fn add(&mut self, header: &BatchHeader, size: usize) {
+        self.before_gap = (header.base_offset > self.expected).then_some((self.len, self.expected));
         self.len += size;
         self.expected = header.next_offset();
     }
+
+    /// Removes the last collected batch if its base offset is corrupt, which its CRC cannot reveal. As in [`Scan`], an
+    /// offset gap counts as corruption if the following batch jumps back. The collected batches start at `position`,
+    /// and `file` has `left` bytes from there.
+    fn remove_misplaced_batch(&mut self, file: &dyn File, position: u64, left: usize) -> io::Result<()> {
+        let Some((len, expected)) = self.before_gap.filter(|_| self.len + HEADER_LEN <= left) else { return Ok(()) };
+        let mut next = [0; HEADER_LEN];
+        read_exact_at(file, &mut next, position + self.len as u64)?;
+        let next = BatchHeader::parse(&next).filter(|next| validate_header(next, self.base_offset).is_some());
+        if next.is_some_and(|next| (expected..self.expected).contains(&next.base_offset)) {
+            (self.len, self.expected) = (len, expected);
+        }
+        Ok(())
+    }
 }
 
-/// Returns the position of the first batch in `segment` that ends at or after `from`, or `None` if there is none.
+/// Returns the position of the first batch in `segment` that ends at or after `from`, and the minimum
+/// base offset that this batch can have. Returns `None` if there is no such batch.
 fn locate(
     shared: &Shared,
     segment: &Arc<Segment>,
     from: i64,
     corrupt_ranges: &[CorruptRange],
-) -> Result<Option<u64>, AttemptError> {
+) -> Result<Option<(u64, i64)>, AttemptError> {
     if from <= segment.base_offset && corrupt_ranges.iter().all(|range| range.segment != segment.base_offset) {
-        return Ok((segment.size() > 0).then_some(0));
+        return Ok((segment.size() > 0).then_some((0, segment.base_offset)));
     }
     let is_corrupt = |position| {
         corrupt_ranges
@@ -391,12 +409,14 @@ fn locate(
             .any(|r| r.segment == segment.base_offset && (r.from_position..r.to_position).contains(&position))
     };
     if let Some(position) = segment.hint(from).filter(|position| !is_corrupt(*position)) {
-        return Ok((position < segment.size()).then_some(position));
+        return Ok((position < segment.size()).then_some((position, from)));
     }
     let mut scan = scan_from(shared, segment, from, corrupt_ranges)?;
     loop {
         match scan.next()? {
-            ScanItem::Batch { header, position, .. } if header.last_offset() >= from => return Ok(Some(position)),
+            ScanItem::Batch { header, position, .. } if header.last_offset() >= from => {
+                return Ok(Some((position, header.base_offset)));
+            }
             ScanItem::Batch { .. } => {}
             ScanItem::Invalid { position, .. } => return Err(AttemptError::InvalidBatch(segment.clone(), position)),
             ScanItem::End => return Ok(None),

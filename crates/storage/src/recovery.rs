@@ -11,12 +11,14 @@ use std::sync::Arc;
 
 use chronik_env::fs::{Disk, File, OpenMode, read_file};
 use chronik_protocol::types::TopicId;
+use tracing::warn;
 
 use crate::checkpoint::CheckpointError;
 use crate::corruption::{self, CorruptRange, StoredRanges};
 use crate::epochs::EpochCache;
 use crate::error::OpenError;
 use crate::listing::{Listing, SegmentFile};
+use crate::lost_files;
 use crate::names;
 use crate::options::{CheckpointedOffsets, LastShutdown, LogOptions};
 use crate::partition_metadata;
@@ -47,7 +49,8 @@ pub struct RecoveryReport {
     pub corrupt_ranges: Vec<CorruptRange>,
     /// The number of corrupt ranges that this recovery discovered.
     pub new_corrupt_ranges: usize,
-    /// Whether the first segments of the log were lost, so that the log now starts after them.
+    /// Whether the first segments of the log were lost, so that the log now starts after them. A replica of a
+    /// replicated partition reports such a loss as a missing range instead.
     pub lost_start: bool,
 }
 
@@ -60,6 +63,8 @@ pub(crate) struct RecoveredLog {
     pub end: i64,
     pub producers: ProducerStates,
     pub epochs: EpochCache,
+    /// Whether `epochs` does not depend on a checkpoint file without a checksum.
+    pub are_epochs_verified: bool,
     pub corrupt_ranges: Vec<CorruptRange>,
     /// The offsets of the producer snapshots on disk, in ascending order.
     pub snapshots: Vec<i64>,
@@ -69,6 +74,7 @@ pub(crate) struct RecoveredLog {
 
 pub(crate) struct Recoverer<'a> {
     pub shared: &'a Shared,
+    pub topic_id: TopicId,
     pub options: &'a LogOptions,
     pub checkpointed: CheckpointedOffsets,
     pub last_shutdown: LastShutdown,
@@ -77,6 +83,10 @@ pub(crate) struct Recoverer<'a> {
     pub corrupt_ranges: Vec<CorruptRange>,
     /// The offset below which the log is known to have been durable.
     pub durable_offset: i64,
+    /// Whether the leader epochs do not depend on a checkpoint file without a checksum.
+    pub are_epochs_verified: bool,
+    /// If set, a batch is invalid if its leader epoch is above this value or below that of an earlier batch.
+    pub epoch_limit: Option<i32>,
     pub report: RecoveryReport,
 }
 
@@ -90,20 +100,26 @@ pub(crate) fn recover(
     now_ms: i64,
 ) -> Result<(RecoveredLog, RecoveryReport), OpenError> {
     let sanitize = |offset: i64| if (0..=Listing::MAX_OFFSET).contains(&offset) { offset } else { 0 };
-    let checkpointed = CheckpointedOffsets {
+    let mut checkpointed = CheckpointedOffsets {
         log_start_offset: sanitize(checkpointed.log_start_offset),
         recovery_point: sanitize(checkpointed.recovery_point),
     };
-    let listing = Listing::read(shared)?;
+    let mut listing = Listing::read(shared)?;
     let dir_exists = match &listing {
-        Some(listing) => check_topic_id(shared, topic_id, listing)?,
+        Some(listing) => check_topic_id(shared, topic_id, options, listing)?,
         None => false,
     };
+    if let Some(replica) = options.replica {
+        let start = sanitize(replica.log_start_offset);
+        lost_files::prepare_replica(shared, topic_id, start, &mut checkpointed, &mut listing)
+            .map_err(OpenError::io(&shared.dir))?;
+    }
     let Some(listing) = listing.filter(|listing| !listing.segments.is_empty()) else {
         return Ok(empty_log(options, checkpointed, dir_exists));
     };
     let mut recoverer = Recoverer {
         shared,
+        topic_id,
         options,
         checkpointed,
         last_shutdown,
@@ -111,28 +127,46 @@ pub(crate) fn recover(
         listing,
         corrupt_ranges: Vec::new(),
         durable_offset: 0,
+        are_epochs_verified: true,
+        epoch_limit: None,
         report: RecoveryReport::default(),
     };
     let opened = recoverer.run()?;
     Ok((opened, recoverer.report))
 }
 
-/// Verifies that the directory belongs to `topic_id`. Creates `partition.metadata` if it is missing and the log has
-/// segments. Returns `false` only if the directory has neither that file nor any segments.
-fn check_topic_id(shared: &Shared, topic_id: TopicId, listing: &Listing) -> Result<bool, OpenError> {
+/// Verifies that the directory belongs to `topic_id`, and rewrites `partition.metadata` if it is missing or corrupt.
+/// Returns `false` only if the directory has neither a valid `partition.metadata` nor any segments.
+fn check_topic_id(
+    shared: &Shared,
+    topic_id: TopicId,
+    options: &LogOptions,
+    listing: &Listing,
+) -> Result<bool, OpenError> {
     let (disk, dir) = (shared.files.disk(), &shared.dir);
-    match partition_metadata::read(disk, dir)? {
-        Some(found) if found != topic_id => {
-            Err(OpenError::TopicIdMismatch { dir: dir.clone(), found, expected: topic_id })
-        }
-        Some(_) => Ok(true),
-        // Kafka versions before 2.8 did not write `partition.metadata`.
-        None if !listing.segments.is_empty() => {
-            partition_metadata::write(disk, dir, topic_id).map_err(OpenError::io(dir))?;
-            Ok(true)
-        }
-        None => Ok(false),
+    let found = match partition_metadata::read(disk, dir) {
+        Err(error @ OpenError::Io { .. }) => return Err(error),
+        read => read.ok().flatten(),
+    };
+    if found == Some(topic_id) || found.is_none() && listing.segments.is_empty() {
+        return Ok(found.is_some());
     }
+    match (found, EpochCache::read(disk, dir, topic_id)) {
+        (_, Err(CheckpointError::Io { file: path, error })) => return Err(OpenError::Io { path, error }),
+        // The checksum of the leader epoch checkpoint covers the topic ID.
+        (_, Ok(Some((_, true)))) => {}
+        (Some(found), _) => return Err(OpenError::TopicIdMismatch { dir: dir.clone(), found, expected: topic_id }),
+        // Kafka versions before 2.8 did not write `partition.metadata`. A replica does not rely on that, because the
+        // records of a deleted topic with the same name can have the same offsets and epochs as the leader's.
+        (None, Ok(_)) if options.replica.is_none() => {}
+        (None, _) => {
+            let reason = "the file is missing or corrupt, and no other file identifies the directory's topic";
+            return Err(OpenError::Invalid { file: dir.join(partition_metadata::FILE_NAME), reason });
+        }
+    }
+    partition_metadata::write(disk, dir, topic_id).map_err(OpenError::io(dir))?;
+    warn!(dir = %dir.display(), "rewrote partition.metadata, because the file was missing or corrupt");
+    Ok(true)
 }
 
 /// Returns the state of a log without segments. Any records below the recovery point are reported as lost, and their
@@ -159,6 +193,7 @@ fn empty_log(
         end,
         producers: ProducerStates::new(options.producer_id_expiration_ms),
         epochs: EpochCache::default(),
+        are_epochs_verified: true,
         corrupt_ranges: Vec::new(),
         snapshots: Vec::new(),
         dir_exists,
@@ -197,7 +232,10 @@ impl Recoverer<'_> {
         // corrupt, because a producer snapshot is renamed into place only after the log is flushed.
         self.durable_offset = self.checkpointed.recovery_point.max(self.listing.snapshots.last().copied().unwrap_or(0));
         self.discard_partial_repairs()?;
-        self.handle_lost_segments()?;
+        match self.options.replica {
+            Some(replica) => self.find_lost_records(replica)?,
+            None => self.handle_lost_segments()?,
+        }
         let epochs = self.read_epochs()?;
         let snapshot = self.read_snapshot()?;
         let (mut walk, mut full_walk) = self.walk_log(ranges_known, snapshot.as_ref(), epochs.as_ref())?;
@@ -205,6 +243,14 @@ impl Recoverer<'_> {
             && self.repair_epoch(epochs, &walk.epochs)?
         {
             (walk, full_walk) = self.walk_log(ranges_known, snapshot.as_ref(), Some(epochs))?;
+        }
+        // The followers of a leader with wrong epochs would truncate their logs. A replica therefore treats the batches
+        // whose epochs cannot be repaired as invalid.
+        let checkpointed_epoch = epochs.as_ref().filter(|_| self.are_epochs_verified).map_or(-1, EpochCache::latest);
+        let epoch_limit = self.options.max_leader_epoch.max(checkpointed_epoch);
+        if self.options.replica.is_some() && (walk.epoch_conflict || walk.epochs.latest() > epoch_limit) {
+            self.epoch_limit = Some(epoch_limit);
+            (walk, full_walk) = self.walk_log(ranges_known, snapshot.as_ref(), None)?;
         }
         walk.producers.expire(self.now_ms);
         for &(at, len) in &walk.trimmed {
@@ -294,16 +340,16 @@ impl Recoverer<'_> {
     }
 
     /// Creates an empty file for each lost segment, so that its records can be restored from another replica. If no
-    /// earlier segment exists, the log starts after the lost segment instead.
-    fn handle_lost_segments(&mut self) -> Result<(), OpenError> {
+    /// earlier segment exists and the log is the only copy, it starts after the lost segment instead.
+    pub fn handle_lost_segments(&mut self) -> Result<(), OpenError> {
         let (lost, known_count) = (std::mem::take(&mut self.listing.lost), self.corrupt_ranges.len());
         for &base_offset in lost.iter().rev() {
             let at = self.listing.segments.partition_point(|file| file.base_offset < base_offset);
             let end = self.listing.segments.get(at).map_or(self.durable_offset, |next| next.base_offset);
-            if at == 0 {
+            if at == 0 && self.options.replica.is_none() {
                 self.report.lost_start |= base_offset >= self.checkpointed.log_start_offset;
             } else if base_offset.max(self.checkpointed.log_start_offset) < end
-                && !self.extends_past(at - 1, base_offset)?
+                && (at == 0 || !self.extends_past(at - 1, base_offset)?)
             {
                 self.listing.segments.insert(at, SegmentFile { base_offset, len: 0 });
                 self.corrupt_ranges.push(CorruptRange {
@@ -351,19 +397,22 @@ impl Recoverer<'_> {
             end: walk.end,
             producers: walk.producers,
             epochs: walk.epochs,
+            are_epochs_verified: self.are_epochs_verified,
             corrupt_ranges: std::mem::take(&mut self.corrupt_ranges),
             snapshots: std::mem::take(&mut self.listing.snapshots),
             dir_exists: true,
         }
     }
 
-    /// Reads the leader epoch checkpoint. Returns `None` if it is missing or malformed, in which case it is rebuilt
+    /// Reads the leader epoch checkpoint. Returns `None` if it is missing or corrupt, in which case it is rebuilt
     /// from the log.
-    fn read_epochs(&self) -> Result<Option<EpochCache>, OpenError> {
-        match EpochCache::read(self.disk(), &self.shared.dir) {
-            Ok(epochs) => Ok(epochs),
-            Err(CheckpointError::Malformed { .. }) => Ok(None),
-            Err(CheckpointError::UnknownVersion { file, version }) => Err(OpenError::UnknownVersion { file, version }),
+    fn read_epochs(&mut self) -> Result<Option<EpochCache>, OpenError> {
+        match EpochCache::read(self.disk(), &self.shared.dir, self.topic_id) {
+            Ok(Some((epochs, has_checksum))) => {
+                self.are_epochs_verified = has_checksum;
+                Ok(Some(epochs))
+            }
+            Ok(None) | Err(CheckpointError::Malformed { .. } | CheckpointError::UnknownVersion { .. }) => Ok(None),
             Err(CheckpointError::Io { file: path, error }) => Err(OpenError::Io { path, error }),
         }
     }

@@ -31,7 +31,7 @@ pub(crate) fn make_durable(
     if checkpointed_epochs != Some(&walk.epochs) && (checkpointed_epochs.is_some() || !walk.epochs.entries().is_empty())
     {
         let path = dir.join(epochs::FILE_NAME);
-        replace_file(disk, &path, &walk.epochs.encode()).map_err(io(&path))?;
+        replace_file(disk, &path, &walk.epochs.encode(recoverer.topic_id)).map_err(io(&path))?;
     }
     write_indexes(recoverer, walk)
 }
@@ -79,7 +79,8 @@ fn write_indexes(recoverer: &Recoverer<'_>, walk: &Walk) -> Result<(), OpenError
         let stored_summary = shared.summary(segment_file.base_offset, segment_file.len).map_err(io(dir))?;
         let files_exist = listing.offset_indexes.contains(&segment_file.base_offset)
             && listing.time_indexes.contains(&segment_file.base_offset);
-        if stored_summary == Some(summary) && files_exist {
+        // The old summary of a segment with missing records is kept, because it is evidence of the loss.
+        if (stored_summary == Some(summary) && files_exist) || recoverer.has_missing_range(segment_file) {
             continue;
         }
         for (name, contents) in [

@@ -10,7 +10,7 @@ use crate::corruption::{self, CorruptRange};
 use crate::error::ChangeError;
 use crate::follower::check_batches;
 use crate::log::Log;
-use crate::scan::is_dense;
+use crate::scan::{is_dense, validate_header};
 use crate::segment::Segment;
 
 /// The maximum size of a segment file in bytes, limited by the 32-bit positions in the offset index.
@@ -63,9 +63,16 @@ impl Log {
         let (fits, is_complete) = match range.is_missing() {
             true => {
                 let first = range.from_offset.max(self.shared.log_start());
-                (from_position <= MAX_SEGMENT_BYTES && has_no_gaps(&headers, first), !lacks_offsets)
+                let is_indexable = from_position <= MAX_SEGMENT_BYTES && validate_header(last, range.segment).is_some();
+                (is_indexable && has_no_gaps(&headers, first), !lacks_offsets)
             }
-            false => (from_position <= range.to_position && (lacks_offsets || !lacks_bytes), !lacks_bytes),
+            false => {
+                // Only compaction leaves offsets without bytes, and it never does so at the end of the log.
+                let is_log_end =
+                    range.to_position == segment.size() && self.shared.upper_bound(range.segment).is_none();
+                let is_complete = !(lacks_bytes || (lacks_offsets && is_log_end));
+                (from_position <= range.to_position && (lacks_offsets || !lacks_bytes), is_complete)
+            }
         };
         if !fits || rest.from_offset > rest.to_offset {
             return Ok(false);
@@ -166,7 +173,7 @@ impl Log {
         let log_start = self.shared.log_start();
         let mut producers_changed = false;
         for header in headers.iter().filter(|header| header.last_offset() >= log_start) {
-            producers_changed |= self.producers.update_if_latest(header, header.max_timestamp.min(now_ms));
+            producers_changed |= self.producers.restore(header, header.max_timestamp.min(now_ms));
         }
         if producers_changed {
             self.snapshot_producers();

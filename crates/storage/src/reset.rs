@@ -79,6 +79,12 @@ impl Log {
     }
 }
 
+/// Replaces all files of a log that is being opened with one empty segment that starts at `offset`.
+pub(crate) fn start_at(shared: &Shared, offset: i64) -> io::Result<()> {
+    shared.files.disk().open(&begin_path(shared, offset), OpenMode::CreateNew)?;
+    resume(shared, offset)
+}
+
 /// Completes a reset (deleting all records and restarting at `offset`) that was interrupted. Called while the log is
 /// being opened.
 pub(crate) fn resume(shared: &Shared, offset: i64) -> io::Result<()> {

@@ -46,7 +46,50 @@ impl Log {
         if self.failed {
             return Err(ChangeError::Failed);
         }
-        let count = self.deletable_count(now_ms, high_watermark)?.min(MAX_DELETIONS_PER_CALL);
+        let count = self.deletable_count(now_ms, high_watermark)?;
+        self.delete_segments(count, now_ms)
+    }
+
+    /// Deletes the oldest segments like [`Log::apply_retention`], but only those whose records are all below the log
+    /// start offset.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`Log::apply_retention`].
+    pub fn delete_below_start(&mut self, now_ms: i64) -> Result<RetentionResult, ChangeError> {
+        if self.failed {
+            return Err(ChangeError::Failed);
+        }
+        self.delete_segments(self.segments_below_start(), now_ms)
+    }
+
+    /// Returns the number of segments that are eligible for deletion by [`Log::delete_below_start`].
+    pub fn segments_below_start(&self) -> usize {
+        let (segments, start) = (self.shared.segments.load(), self.shared.log_start());
+        if start == self.shared.end() && segments.last().is_some_and(|last| last.size() > 0) {
+            return segments.len();
+        }
+        segments.iter().skip(1).take_while(|next| next.base_offset <= start).count()
+    }
+
+    /// Returns the log start offset that [`Log::apply_retention`] would lead to, without deleting anything. A segment
+    /// with corrupt or missing records expires only together with a later one, because its true age is unknown.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ChangeError::Io`] if a segment's maximum timestamp cannot be read.
+    pub fn start_after_retention(&self, now_ms: i64, high_watermark: i64) -> Result<i64, ChangeError> {
+        let count = self.deletable_count(now_ms, high_watermark)?;
+        let (segments, start) = (self.shared.segments.load(), self.shared.log_start());
+        let Some(last_expired) = segments[..count].last().map(|segment| segment.base_offset) else { return Ok(start) };
+        let is_corrupt = self.corrupt_ranges().iter().any(|range| range.segment == last_expired);
+        let first_kept = segments.get(count - usize::from(is_corrupt));
+        Ok(first_kept.map_or(self.shared.end(), |segment| segment.base_offset).max(start))
+    }
+
+    /// Deletes the oldest `count` segments, or `MAX_DELETIONS_PER_CALL` if that is less.
+    fn delete_segments(&mut self, count: usize, now_ms: i64) -> Result<RetentionResult, ChangeError> {
+        let count = count.min(MAX_DELETIONS_PER_CALL);
         if count == 0 {
             return Ok(RetentionResult {
                 log_start_offset: self.shared.log_start(),

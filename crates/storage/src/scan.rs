@@ -50,9 +50,13 @@ pub(crate) struct Scan {
     leader_epoch: Option<i32>,
     /// The offset below which the scan does not check that leader epochs never decrease.
     epochs_from: i64,
+    /// The highest leader epoch that a valid batch can have.
+    max_epoch: i32,
     /// An offset at which the log once ended, so a record must have been appended there. If the scan finds a gap in the
     /// offsets at this point, it treats the batch as corrupt.
     previous_end: Option<i64>,
+    /// The offset beyond which the last batch is invalid if an offset gap precedes it.
+    final_gap_limit: i64,
     resync_budget: u64,
 }
 
@@ -80,7 +84,9 @@ impl Scan {
             expected: base_offset,
             leader_epoch: None,
             epochs_from: i64::MIN,
+            max_epoch: i32::MAX,
             previous_end: None,
+            final_gap_limit: i64::MAX,
             resync_budget: len.saturating_mul(RESYNC_FACTOR),
         }
     }
@@ -99,12 +105,14 @@ impl Scan {
 
     /// Moves the scan to the batch at `position`. `last_offset` is that batch's last offset according to the index. If
     /// the batch header has the same last offset, the scan accepts the header's base offset, even after a gap in the
-    /// offsets.
+    /// offsets. Otherwise the batch is corrupt, and the scan starts at the beginning of the file, because only the
+    /// preceding batch shows which base offset to expect.
     pub fn seek_batch(&mut self, position: u64, last_offset: i64) -> io::Result<()> {
         let header = self.window.header(position, HEADER_CHUNK)?;
         let indexed =
             header.filter(|h| validate_header(h, self.base_offset).is_some() && h.last_offset() == last_offset);
-        self.seek(position, indexed.map_or(self.base_offset, |header| header.base_offset));
+        let (position, offset) = indexed.map_or((0, self.base_offset), |header| (position, header.base_offset));
+        self.seek(position, offset);
         Ok(())
     }
 
@@ -123,6 +131,17 @@ impl Scan {
     /// in the others.
     pub fn set_previous_end(&mut self, offset: i64) {
         self.previous_end = Some(offset);
+    }
+
+    /// Rejects the last batch if an offset gap precedes it and it ends after `offset`. No later batch can show whether
+    /// its base offset is corrupt, and a corrupt one would make the log appear longer than it is.
+    pub fn reject_final_gap(&mut self, offset: i64) {
+        self.final_gap_limit = offset;
+    }
+
+    /// Rejects batches whose leader epoch is above `epoch`.
+    pub fn set_max_epoch(&mut self, epoch: i32) {
+        self.max_epoch = epoch;
     }
 
     /// Limits the leader epoch check to batches at or after `offset`. The CRC does not cover the epoch, and a corrupt
@@ -179,9 +198,11 @@ impl Scan {
         if header.base_offset == self.expected {
             return Ok(false);
         }
-        let Some(next) = self.window.header(next, HEADER_CHUNK)? else { return Ok(false) };
-        let fits = validate_header(&next, self.base_offset).is_some() && next.base_offset >= self.expected;
-        Ok(fits && next.base_offset < header.next_offset())
+        let next = self.window.header(next, HEADER_CHUNK)?;
+        Ok(match next.filter(|next| validate_header(next, self.base_offset).is_some()) {
+            Some(next) => (self.expected..header.next_offset()).contains(&next.base_offset),
+            None => header.next_offset() > self.final_gap_limit,
+        })
     }
 
     fn advance(&mut self, header: &BatchHeader, position: u64, size: u64) {
@@ -235,6 +256,7 @@ impl Scan {
         let epoch = header.partition_leader_epoch;
         let follows = header.base_offset >= expected
             && header.last_offset() < self.upper
+            && epoch <= self.max_epoch
             && self.previous_end.is_none_or(|end| expected >= end || is_consistent_with_end(&header, end))
             && self
                 .leader_epoch
@@ -243,7 +265,9 @@ impl Scan {
         if !follows || !fits {
             return Ok(None);
         }
-        if header.last_offset() >= self.verify_from || has_gap(&header, expected) {
+        // A maximum timestamp that corruption has lowered would make retention delete the segment too early.
+        let is_unusual = has_gap(&header, expected) || header.max_timestamp < header.base_timestamp;
+        if header.last_offset() >= self.verify_from || is_unusual {
             self.resync_budget =
                 self.resync_budget.saturating_sub(if self.verify_from == i64::MIN { size as u64 } else { 0 });
             match self.window.get(position, size, VERIFY_CHUNK)? {

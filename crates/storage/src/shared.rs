@@ -28,6 +28,9 @@ pub(crate) struct Shared {
     pub corrupt_ranges: ArcSwap<Vec<CorruptRange>>,
     /// A copy of the writer's leader epoch cache, which may lag by one batch.
     pub epochs: ArcSwap<EpochCache>,
+    /// Whether the leader epoch cache is free of corruption. It is `false` if the cache was read from a checkpoint file
+    /// without a checksum.
+    pub are_epochs_verified: bool,
     /// A lock held while a segment file is truncated. It stops the in-place repair of a corrupt leader epoch from
     /// writing to a file position that new batches reuse.
     pub truncation_lock: Mutex<()>,
@@ -61,6 +64,7 @@ impl Shared {
             segments: ArcSwap::default(),
             corrupt_ranges: ArcSwap::default(),
             epochs: ArcSwap::default(),
+            are_epochs_verified: false,
             truncation_lock: Mutex::new(()),
             log_start: AtomicI64::new(0),
             end: AtomicI64::new(0),

@@ -111,7 +111,7 @@ impl Log {
         // A producer snapshot at the new log end offset tells recovery that the log is durable up to there. Without it,
         // recovery would mistake an offset gap between segments for a torn tail.
         replace_file(disk, &shared.dir.join(names::snapshot(point.end)), &producer_snapshot::encode(&producers))?;
-        replace_file(disk, &shared.dir.join(epochs::FILE_NAME), &epochs.encode())?;
+        replace_file(disk, &shared.dir.join(epochs::FILE_NAME), &epochs.encode(self.topic_id))?;
         self.truncate_files(&point, last, &*file, &*dir).map_err(io::Error::other)?;
         (self.producers, self.epochs) = (producers, epochs);
         self.publish_epochs();

@@ -1,9 +1,10 @@
 //! The `unclean-partitions` file, which lists the partitions of a data directory that were written to since their logs
 //! were last closed. Only these partitions need recovery after a crash.
 //!
-//! The first line is the version, `0`. Each further line is `<topic ID> <partition> <CRC-32C of the preceding text, in
-//! hex>`. A partition's line is durable before the first write to its log. Lines are removed only by replacing the
-//! whole file. If the file is missing or invalid, every partition is treated as unclean.
+//! The first line is the version, `1`. Each partition has a line `<topic ID> <partition> <CRC-32C of the preceding
+//! text, in hex>`. The last line is `end`, which reveals a file that was truncated between two lines. Version `0` has
+//! no such line. A partition's line is durable before the first write to its log. Lines are removed only by replacing
+//! the whole file. If the file is missing or invalid, every partition is treated as unclean.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -20,7 +21,9 @@ use crate::partition_metadata::{decode_id, encode_id};
 /// The name of the file in the data directory that lists the partitions needing recovery after a crash.
 pub const FILE_NAME: &str = "unclean-partitions";
 
-const VERSION: &str = "0\n";
+const VERSION: &str = "1\n";
+const VERSION_WITHOUT_END: &str = "0\n";
+const END: &str = "end\n";
 /// The maximum size in bytes of the `unclean-partitions` file, which lists the partitions to recover after a crash. It
 /// is enough for more than a million partitions. A larger file is treated as invalid.
 const MAX_FILE_BYTES: u64 = 64 << 20;
@@ -73,8 +76,8 @@ impl UncleanPartitions {
     ///
     /// # Errors
     ///
-    /// If the disk is full or the open file limit is reached, the file is unchanged. After any other error, its
-    /// contents are unknown.
+    /// If the disk is full or the open file limit is reached, the partition is not added. After any other error, the
+    /// file's contents are unknown.
     pub fn mark(&mut self, topic: TopicId, partition: PartitionId) -> io::Result<()> {
         if self.marked.contains(&(topic, partition)) {
             return Ok(());
@@ -82,9 +85,12 @@ impl UncleanPartitions {
         let file = self.file()?;
         let mut text = String::new();
         encode_line(&mut text, topic, partition);
-        match file.write_all_at(&[text.as_bytes()], self.len) {
+        let position = self.len.saturating_sub(END.len() as u64);
+        match file.write_all_at(&[text.as_bytes(), END.as_bytes()], position) {
             Err(error) if is_resource_exhausted(&error) => {
                 file.set_len(self.len)?;
+                // If the last line cannot be restored, the file is invalid until the next write, which is safe.
+                _ = file.write_all_at(&[END.as_bytes()], position);
                 return Err(error);
             }
             other => other?,
@@ -138,11 +144,12 @@ fn encode(partitions: &Partitions) -> String {
     for &(topic, partition) in partitions {
         encode_line(&mut text, topic, partition);
     }
-    text
+    text + END
 }
 
 fn decode(bytes: &[u8]) -> Option<Partitions> {
-    let lines = std::str::from_utf8(bytes).ok()?.strip_prefix(VERSION)?;
+    let text = std::str::from_utf8(bytes).ok()?;
+    let lines = text.strip_prefix(VERSION_WITHOUT_END).or_else(|| text.strip_prefix(VERSION)?.strip_suffix(END))?;
     lines.split_inclusive('\n').map(|line| decode_line(line.strip_suffix('\n')?)).collect()
 }
 
@@ -187,7 +194,9 @@ mod tests {
     #[test]
     fn file_format_is_stable() {
         let text = encode(&BTreeSet::from([(id(1), 0), (id(2), 99_999)]));
-        assert_eq!(text, "0\nAQEBAQEBAQEBAQEBAQEBAQ 0 36368a26\nAgICAgICAgICAgICAgICAg 99999 01d5f95d\n");
+        let lines = "AQEBAQEBAQEBAQEBAQEBAQ 0 36368a26\nAgICAgICAgICAgICAgICAg 99999 01d5f95d\n";
+        assert_eq!(text, format!("1\n{lines}end\n"));
+        assert_eq!(decode(format!("0\n{lines}").as_bytes()), Some(BTreeSet::from([(id(1), 0), (id(2), 99_999)])));
     }
 
     #[test]
@@ -312,7 +321,7 @@ mod tests {
         };
         assert_eq!(put(b"0\n"), Some(Partitions::new()));
         assert!(put(good.as_bytes()).is_some_and(|all| all.len() == 2));
-        for len in (0..good.len()).filter(|&len| !good[..len].ends_with('\n')) {
+        for len in 0..good.len() {
             assert_eq!(put(&good.as_bytes()[..len]), None, "file truncated to {len} bytes");
         }
         for at in 0..good.len() {

@@ -34,7 +34,7 @@ pub(crate) struct Walk {
     /// bytes).
     pub trimmed: Vec<(usize, u64)>,
     /// Whether a scanned batch has an older leader epoch than the leader epoch cache.
-    epoch_conflict: bool,
+    pub epoch_conflict: bool,
 }
 
 /// The location at which a torn tail starts.
@@ -98,8 +98,8 @@ impl Recoverer<'_> {
                 _ => return Ok(None),
             }
         }
-        scan.set_verify_from(i64::MAX);
-        scan.set_previous_end(self.durable_offset);
+        scan.set_verify_from(self.verify_from(i64::MAX, replay_from));
+        self.expect_log_end(&mut scan);
         if replay_from < first_offset {
             return Ok(None);
         }
@@ -115,6 +115,20 @@ impl Recoverer<'_> {
         let limit = walk.end + i64::from(self.checkpointed.log_start_offset == walk.end);
         let stale = walk.epochs.entries().last().is_some_and(|entry| entry.start_offset >= limit);
         Ok((walk.end >= self.durable_offset && !walk.epoch_conflict && !stale).then_some(walk))
+    }
+
+    /// Returns the offset from which a scan verifies CRCs, which is at most `from`. A replica also verifies the batches
+    /// from `replay_from` on, because a corrupt producer ID or sequence number would let a producer write a duplicate.
+    fn verify_from(&self, from: i64, replay_from: i64) -> i64 {
+        if self.options.replica.is_some() { from.min(replay_from) } else { from }
+    }
+
+    /// Enables the checks that apply only to a scan of the last segment.
+    fn expect_log_end(&self, scan: &mut Scan) {
+        scan.set_previous_end(self.durable_offset);
+        if self.options.replica.is_some() {
+            scan.reject_final_gap(self.durable_offset);
+        }
     }
 
     /// Returns the position and last offset from the final entry of a segment's `.index` file, or `None` if there is no
@@ -198,6 +212,7 @@ impl Recoverer<'_> {
         epochs.truncate_end(self.listing.segments[first].base_offset);
         let mut walk = self.new_walk(first, snapshot, epochs);
         let replay_from = snapshot.map_or(0, |(offset, _)| *offset);
+        let verify_from = self.verify_from(verify_from, replay_from);
         let mut leader_epoch = -1;
         for at in first..self.listing.segments.len() {
             let segment_file = self.listing.segments[at];
@@ -207,9 +222,12 @@ impl Recoverer<'_> {
             let mut scan =
                 Scan::new(file, segment_file.len, segment_file.base_offset, upper, verify_from, &self.corrupt_ranges);
             scan.check_epochs(leader_epoch);
-            scan.check_epochs_from(self.durable_offset);
+            match self.epoch_limit {
+                Some(limit) => scan.set_max_epoch(limit),
+                None => scan.check_epochs_from(self.durable_offset),
+            }
             if next_base.is_none() {
-                scan.set_previous_end(self.durable_offset);
+                self.expect_log_end(&mut scan);
             }
             self.walk_segment(at, next_base, &mut scan, replay_from, &mut walk).map_err(OpenError::io(&path))?;
             self.report.scanned_bytes += segment_file.len;

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use chronik_env::fs::is_resource_exhausted;
 use chronik_protocol::types::{Offset, PartitionId};
-use chronik_storage::CheckpointedOffsets;
 use chronik_storage::checkpoint::{self, CheckpointError};
+use chronik_storage::{CheckpointedOffsets, LastShutdown};
 use parking_lot::Mutex;
 use tracing::warn;
 
@@ -33,7 +33,6 @@ struct Entries {
     log_start: OffsetsByPartition,
     high_watermark: OffsetsByPartition,
     first_dirty: OffsetsByPartition,
-    lost_before: OffsetsByPartition,
     /// Partitions whose offsets [`Checkpoints::truncate`] has lowered in memory but has not yet written successfully,
     /// for example because the disk was full.
     unwritten_truncations: BTreeSet<(String, PartitionId)>,
@@ -42,29 +41,39 @@ struct Entries {
 }
 
 impl Checkpoints {
-    /// Reads the checkpoint files of a data directory. A malformed high watermark checkpoint is ignored.
+    /// Reads the checkpoint files of a data directory. A corrupt file counts as empty, and the next write replaces it.
+    ///
+    /// Only the recovery points reveal that a log has lost its end. If their file is corrupt or was deleted, the broker
+    /// therefore starts as if it had crashed while writing to every partition.
     pub(crate) fn open(dir: Arc<DataDir>) -> Result<Self, CheckpointError> {
-        let read = |name| checkpoint::read_offsets(&**dir.disk(), &dir.path().join(name));
-        let high_watermark = match read(checkpoint::HIGH_WATERMARK) {
-            Err(e @ CheckpointError::Malformed { .. }) => {
-                // Ignoring the file is safe, because replication establishes the high watermarks again.
-                warn!(
-                    "ignoring the malformed high watermark checkpoint; each high watermark restarts at the log start \
-                     offset: {e}"
-                );
-                None
+        let (disk, path) = (dir.disk(), |name: &str| dir.path().join(name));
+        let read = |name: &str| match checkpoint::read_offsets(&**disk, &path(name)) {
+            Err(e @ (CheckpointError::Malformed { .. } | CheckpointError::UnknownVersion { .. })) => {
+                warn!("ignoring a corrupt checkpoint file, which will be rebuilt; check the disk: {e}");
+                Ok(None)
             }
-            read => Some(read?),
+            read => read.map(Some),
         };
-        let entries = Entries {
-            unwritten_truncations: BTreeSet::new(),
-            recovery_point: read(checkpoint::RECOVERY_POINT)?,
-            log_start: read(checkpoint::LOG_START)?,
-            is_dirty: high_watermark.is_none(),
-            high_watermark: high_watermark.unwrap_or_default(),
-            first_dirty: read(checkpoint::CLEANER)?,
-            lost_before: read(checkpoint::LOST_START)?,
-        };
+        let all = [
+            read(checkpoint::RECOVERY_POINT)?,
+            read(checkpoint::LOG_START)?,
+            read(checkpoint::HIGH_WATERMARK)?,
+            read(checkpoint::CLEANER)?,
+        ];
+        let io = |error| CheckpointError::Io { file: path(checkpoint::RECOVERY_POINT), error };
+        let exists = |name: &str| disk.exists(&path(name)).map_err(io);
+        // The recovery points are written before the log start offsets and before the clean shutdown marker.
+        let is_deleted = !exists(checkpoint::RECOVERY_POINT)?
+            && (dir.last_shutdown() == LastShutdown::Clean || exists(checkpoint::LOG_START)?);
+        if is_deleted || all[0].is_none() {
+            warn!("the recovery point checkpoint is missing or corrupt; recovering all logs as after a crash");
+            dir.unclean().mark_all().map_err(io)?;
+        }
+        let is_dirty = is_deleted || all.iter().any(Option::is_none);
+        let [recovery_point, log_start, high_watermark, first_dirty] = all.map(Option::unwrap_or_default);
+        let unwritten_truncations = BTreeSet::new();
+        let entries =
+            Entries { recovery_point, log_start, high_watermark, first_dirty, unwritten_truncations, is_dirty };
         Ok(Checkpoints { entries: Mutex::new(entries), write_lock: Mutex::new(()), dir })
     }
 
@@ -119,20 +128,6 @@ impl Checkpoints {
         entries.is_dirty |= previous != Some(first_dirty_offset);
     }
 
-    /// Returns the offset below which a partition lost records because its first segment files went missing, or -1 if
-    /// it lost none.
-    pub(crate) fn lost_before(&self, topic: &str, index: PartitionId) -> Offset {
-        self.entries.lock().lost_before.get(&(topic.to_owned(), index)).copied().unwrap_or(-1)
-    }
-
-    /// Records that a log's first segment files are missing and that it starts at `log_start` as a result. The next
-    /// [`Checkpoints::write`] persists this.
-    pub(crate) fn set_lost_before(&self, topic: &str, index: PartitionId, log_start: Offset) {
-        let mut entries = self.entries.lock();
-        let previous = entries.lost_before.insert((topic.to_owned(), index), log_start);
-        entries.is_dirty |= previous != Some(log_start);
-    }
-
     /// Lowers all of a partition's checkpointed offsets to at most `end` and writes the change durably. Call this
     /// before truncating the log to `end`.
     pub(crate) fn truncate(&self, topic: &str, index: PartitionId, end: Offset) -> io::Result<()> {
@@ -145,11 +140,6 @@ impl Checkpoints {
                 if let Some(offset) = offset.filter(|offset| **offset > end) {
                     (*offset, is_lowered) = (end, true);
                 }
-            }
-            // `lost_before` records that the log's first segments went missing. If the log is truncated to below that
-            // offset, the replica fetches those records again, so the entry is removed.
-            if entries.lost_before.get(&name).is_some_and(|lost_before| *lost_before > end) {
-                is_lowered = entries.lost_before.remove(&name).is_some();
             }
             if is_lowered {
                 entries.is_dirty = true;
@@ -169,9 +159,9 @@ impl Checkpoints {
     pub(crate) fn remove(&self, topic: &str, index: PartitionId) {
         let name = (topic.to_owned(), index);
         let mut entries = self.entries.lock();
-        let Entries { recovery_point, log_start, high_watermark, first_dirty, lost_before, .. } = &mut *entries;
-        let removed = [recovery_point, log_start, high_watermark, first_dirty, lost_before]
-            .map(|offsets| offsets.remove(&name).is_some());
+        let Entries { recovery_point, log_start, high_watermark, first_dirty, .. } = &mut *entries;
+        let removed =
+            [recovery_point, log_start, high_watermark, first_dirty].map(|offsets| offsets.remove(&name).is_some());
         entries.is_dirty |= removed.contains(&true);
         entries.unwritten_truncations.remove(&name);
     }
@@ -206,12 +196,8 @@ impl Checkpoints {
         write(checkpoint::RECOVERY_POINT, &entries.recovery_point)?;
         write(checkpoint::LOG_START, &entries.log_start)?;
         write(checkpoint::HIGH_WATERMARK, &entries.high_watermark)?;
-        for (name, offsets) in
-            [(checkpoint::CLEANER, &entries.first_dirty), (checkpoint::LOST_START, &entries.lost_before)]
-        {
-            if !offsets.is_empty() || self.dir.disk().exists(&self.dir.path().join(name))? {
-                write(name, offsets)?;
-            }
+        if !entries.first_dirty.is_empty() || self.dir.disk().exists(&self.dir.path().join(checkpoint::CLEANER))? {
+            write(checkpoint::CLEANER, &entries.first_dirty)?;
         }
         Ok(())
     }
@@ -221,10 +207,11 @@ impl Checkpoints {
 pub(crate) mod tests {
     use std::path::Path;
 
-    use chronik_env::fs::{read_file, replace_file};
+    use chronik_env::fs::{Disk, read_file, replace_file};
     use chronik_env::random::Random;
     use chronik_env::real;
-    use chronik_env::sim_disk::SimDisk;
+    use chronik_env::sim_disk::{CrashMode, SimDisk};
+    use chronik_protocol::types::{PartitionKey, TopicId};
 
     use super::*;
 
@@ -257,7 +244,7 @@ pub(crate) mod tests {
         checkpoints.set_high_watermark("events", 1, 8);
         checkpoints.remove("events", 0);
         checkpoints.write().expect("the checkpoints are written");
-        assert_eq!(high_watermarks(&disk), "0\n2\n__consumer_offsets 49 0\nevents 1 8\n");
+        assert_eq!(high_watermarks(&disk), "0\n2\n__consumer_offsets 49 0\nevents 1 8\n# crc32c 044616b1\n");
         let reopened = Checkpoints::open(dir).expect("the checkpoints load");
         assert_eq!([0, 1].map(|index| reopened.high_watermark("events", index)), [0, 8]);
     }
@@ -280,7 +267,41 @@ pub(crate) mod tests {
             let checkpoints = open();
             assert_eq!(checkpoints.high_watermark("events", 0), 0, "{contents:?}");
             checkpoints.write().expect("the checkpoints are written");
-            assert_eq!(high_watermarks(&disk), "0\n0\n", "the malformed file must be replaced by a valid one");
+            assert_eq!(
+                high_watermarks(&disk),
+                "0\n0\n# crc32c 2ab4b802\n",
+                "the malformed file must be replaced by a valid one"
+            );
+        }
+    }
+
+    #[test]
+    fn lost_recovery_points_make_every_partition_unclean() {
+        let key = PartitionKey { topic_id: TopicId::from_u128(7), index: 0 };
+        let path = Path::new(DIR).join(checkpoint::RECOVERY_POINT);
+        for (damage, expected) in
+            [("none", LastShutdown::Clean), ("flipped", LastShutdown::Unclean), ("deleted", LastShutdown::Unclean)]
+        {
+            let disk = SimDisk::new(1);
+            let dir = data_dir(&disk);
+            let checkpoints = Checkpoints::open(dir.clone()).expect("the checkpoints load");
+            checkpoints.set_offsets("events", 0, 40, 0);
+            checkpoints.write().expect("the checkpoints are written");
+            dir.unclean().finish_recovery(BTreeSet::new()).and_then(|()| dir.mark_clean(-1)).expect("the disk works");
+            let disk = disk.image(CrashMode::KeepAll, 1);
+            match damage {
+                // This turns the offset 40 into 50.
+                "flipped" => disk.corrupt(&path, |bytes| bytes[13] ^= 1).expect("the file exists"),
+                "deleted" => disk.remove_file(&path).expect("the file exists"),
+                _ => {}
+            }
+            let dir = data_dir(&disk);
+            let checkpoints = Checkpoints::open(dir.clone()).expect("the checkpoints load");
+            assert_eq!((dir.last_shutdown(), dir.unclean().start_mode(key)), (expected, expected), "{damage}");
+            assert_eq!(checkpoints.get("events", 0).recovery_point, if damage == "none" { 40 } else { 0 });
+            checkpoints.write().expect("the checkpoints are written");
+            let crashed = data_dir(&disk.image(CrashMode::KeepNone, 1));
+            assert_eq!(crashed.unclean().start_mode(key), expected, "{damage}, after a crash during startup");
         }
     }
 }

@@ -235,7 +235,8 @@ impl DataDir {
     /// Writes the clean shutdown marker back if it existed when the directory was opened, because opening removes it.
     /// Every log that this process opened must be closed first.
     pub(crate) fn restore_clean_marker(&self) -> io::Result<()> {
-        self.clean_epoch.map_or(Ok(()), |broker_epoch| self.mark_clean(broker_epoch))
+        let broker_epoch = self.clean_epoch.filter(|_| self.last_shutdown() == LastShutdown::Clean);
+        broker_epoch.map_or(Ok(()), |broker_epoch| self.mark_clean(broker_epoch))
     }
 
     /// Upgrades `chronik.format` in `meta.properties`, so that older versions of Chronik refuse the directory. Call
@@ -289,15 +290,20 @@ impl DataDir {
         &self.unclean
     }
 
-    /// Returns whether the broker's previous run ended with a clean or an unclean shutdown.
+    /// Returns whether the broker's previous run ended with a clean or an unclean shutdown. A shutdown counts as
+    /// unclean if the recovery points were lost afterward.
     pub(crate) fn last_shutdown(&self) -> LastShutdown {
-        if self.clean_epoch.is_some() { LastShutdown::Clean } else { LastShutdown::Unclean }
+        if self.clean_epoch.is_some() && !self.unclean.are_all_marked() {
+            LastShutdown::Clean
+        } else {
+            LastShutdown::Unclean
+        }
     }
 
     /// Returns whether the process that was registered with `broker_epoch` wrote the clean shutdown marker. A marker
     /// with an earlier epoch means that the directory was restored from a copy.
     pub(crate) fn was_closed_by(&self, broker_epoch: i64) -> bool {
-        broker_epoch >= 0 && self.clean_epoch == Some(broker_epoch)
+        broker_epoch >= 0 && self.clean_epoch == Some(broker_epoch) && self.last_shutdown() == LastShutdown::Clean
     }
 
     /// Runs a job on the dedicated fsync threads.

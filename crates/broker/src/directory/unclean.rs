@@ -3,11 +3,12 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use chronik_env::fs::Disk;
 use chronik_storage::LastShutdown;
-use chronik_storage::unclean::{Partitions, UncleanPartitions};
+use chronik_storage::unclean::{FILE_NAME, Partitions, UncleanPartitions};
 use parking_lot::Mutex;
 
 use chronik_protocol::types::PartitionKey;
@@ -18,6 +19,8 @@ pub(crate) struct UncleanTracker {
     /// Partitions that need crash recovery because the broker was writing to them before it restarted. `None` means
     /// that this is unknown, so every partition needs recovery.
     left_unclean: Option<Partitions>,
+    /// Whether [`UncleanTracker::mark_all`] has overridden `left_unclean`.
+    are_all_marked: AtomicBool,
     /// The list of partitions that would need recovery after a crash, and the partitions that startup could not
     /// recover. Set when startup recovery has finished.
     recovered: OnceLock<RecoveredState>,
@@ -34,7 +37,28 @@ impl UncleanTracker {
     /// list is ignored after a clean shutdown.
     pub(crate) fn open(disk: Arc<dyn Disk>, dir: PathBuf, was_clean: bool) -> io::Result<Self> {
         let left_unclean = if was_clean { Some(Partitions::new()) } else { UncleanPartitions::read(&*disk, &dir)? };
-        Ok(UncleanTracker { disk, dir, left_unclean, recovered: OnceLock::new() })
+        Ok(UncleanTracker {
+            disk,
+            dir,
+            left_unclean,
+            are_all_marked: AtomicBool::new(false),
+            recovered: OnceLock::new(),
+        })
+    }
+
+    /// Makes every partition need crash recovery at this start. The list on disk is deleted, so that this also applies
+    /// to the next start if this one does not finish.
+    pub(crate) fn mark_all(&self) -> io::Result<()> {
+        self.are_all_marked.store(true, Ordering::Relaxed);
+        match self.disk.remove_file(&self.dir.join(FILE_NAME)) {
+            Err(e) if e.kind() != io::ErrorKind::NotFound => Err(e),
+            _ => self.disk.sync_dir(&self.dir),
+        }
+    }
+
+    /// Returns whether [`UncleanTracker::mark_all`] has been called.
+    pub(super) fn are_all_marked(&self) -> bool {
+        self.are_all_marked.load(Ordering::Relaxed)
     }
 
     /// Returns whether a partition's log was closed cleanly or needs crash recovery when it is opened.
@@ -42,7 +66,7 @@ impl UncleanTracker {
         let name = (key.topic_id, key.index);
         let unclean = match (self.recovered.get(), &self.left_unclean) {
             (Some(recovered), _) => recovered.unrecovered.contains(&name),
-            (None, Some(left_unclean)) => left_unclean.contains(&name),
+            (None, Some(left_unclean)) => left_unclean.contains(&name) || self.are_all_marked(),
             (None, None) => true,
         };
         if unclean { LastShutdown::Unclean } else { LastShutdown::Clean }

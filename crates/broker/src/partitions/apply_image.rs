@@ -55,6 +55,7 @@ impl Partitions {
         for (partition, metadata) in self.changed(old_image, new_image) {
             self.apply_log_start(&partition, metadata);
         }
+        self.queue_segment_deletions(old_image, new_image);
     }
 
     /// Returns the open partitions whose metadata differs between the images, each with its new metadata.
@@ -100,7 +101,8 @@ impl Partitions {
 
     fn apply_log_start(&self, partition: &Partition, metadata: &chronik_metadata::Partition) {
         let offset = metadata.log_start_offset;
-        if metadata.has_replica_on(self.settings.node_id()) && offset > partition.offsets().log_start {
+        let is_new = offset > partition.offsets().log_start.min(partition.committed_start());
+        if is_new && metadata.has_replica_on(self.settings.node_id()) {
             partition.advance_log_start(offset, self.env.clock.wall_ms());
         }
     }

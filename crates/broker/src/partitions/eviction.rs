@@ -77,12 +77,14 @@ impl Partitions {
         // An idle partition has exactly two `Arc` references: one in the map of open partitions and one held by the
         // caller.
         let is_in_use = || Arc::strong_count(partition) > 2 || partition.has_waiters();
-        // An idle log stays open in two cases. If its oldest segment has no record timestamps, reopening would reset
-        // the age that retention uses. If it has data to compact, closing would stop its compaction.
+        // An idle log stays open in three cases. If its oldest segment has no record timestamps, reopening would reset
+        // the age that retention uses. If it has data to compact, closing would stop its compaction. If it is
+        // incomplete, closing would stop its repair.
         if self.dir.has_failed()
             || is_in_use()
             || partition.oldest_expires_ms().is_none()
             || self.needs_compaction(partition)
+            || partition.is_incomplete()
         {
             return false;
         }

@@ -47,6 +47,7 @@ use self::eligibility::Eligibility;
 use self::open_partitions::OpenPartitions;
 use self::readable::MetaPartition;
 use self::removal::Removals;
+use self::retention::LogStartChanges;
 use crate::backpressure::log_budget;
 use crate::directory::{Checkpoints, DataDir, LogDirs, Strays};
 use crate::metrics::LogMetrics;
@@ -85,6 +86,7 @@ pub(crate) struct Partitions {
     /// For closed partitions, the wall-clock time in milliseconds until which retention has nothing to delete and can
     /// skip the partition.
     retention_due_ms: Mutex<BTreeMap<PartitionKey, i64>>,
+    log_starts: LogStartChanges,
     /// Cached size in bytes of each closed log.
     closed_bytes: Mutex<HashMap<PartitionKey, u64, foldhash::fast::FixedState>>,
     corruption_found: Notify,
@@ -121,6 +123,7 @@ impl Partitions {
             removals: Removals::default(),
             stopping: AtomicBool::new(false),
             retention_due_ms: Mutex::default(),
+            log_starts: LogStartChanges::default(),
             closed_bytes: Mutex::default(),
             corruption_found: Notify::new(),
             eligibility: Eligibility::default(),

@@ -7,8 +7,8 @@ use chronik_config::TopicConfig;
 use chronik_metadata::Image;
 use chronik_metadata::image::MIN_INSYNC_REPLICAS;
 use chronik_protocol::fault_injection::{Fault, is_injected};
-use chronik_protocol::types::{PartitionId, PartitionKey, TopicName};
-use chronik_storage::{LastShutdown, Log, LogOptions, OpenError, RecoveryReport};
+use chronik_protocol::types::{BrokerId, PartitionId, PartitionKey, TopicName};
+use chronik_storage::{LastShutdown, Log, LogOptions, OpenError, RecoveryReport, ReplicaOptions};
 use tracing::{error, warn};
 
 use super::Partitions;
@@ -44,9 +44,15 @@ impl Partitions {
             return Err(io(io::Error::other("the data directory has failed")));
         }
         let config = Arc::new(self.topic_config(image, topic.as_str()));
-        let now_ms = self.env.clock.wall_ms();
+        let (node_id, now_ms) = (self.settings.node_id(), self.env.clock.wall_ms());
+        let replica = replica_options(node_id, metadata, &config);
+        if replica.is_some() && !self.dir.check_in_place() {
+            // The replica would appear to have lost its files, and would recreate them in the wrong place.
+            return Err(io(io::Error::other("the data directory has failed")));
+        }
         let open = || {
-            let (mut options, start) = (self.log_options(&config), self.dir.unclean().start_mode(key));
+            let mut options = LogOptions { replica, ..self.log_options(&config) };
+            let start = self.dir.unclean().start_mode(key);
             self.restore_stray(key, topic, &path, options.clone())?;
             // If the operator started the node despite lost metadata log records, the partition's log may legitimately
             // contain leader epochs newer than the one in the metadata.
@@ -64,14 +70,20 @@ impl Partitions {
             Log::open_in(&self.files, path.clone(), topic_id, options, checkpointed, start, now_ms)
         };
         let (log, recovery) = match open() {
-            Err(OpenError::TopicIdMismatch { found, .. }) if image.topic_by_id(found).is_none() => {
-                self.vacate_directory(image, topic, key.index, found).map_err(io)?;
+            Ok(opened) => opened,
+            Err(e) => {
+                let occupant_id = match e {
+                    OpenError::TopicIdMismatch { found, .. } if image.topic_by_id(found).is_none() => found,
+                    // The directory's topic is unknown, so the directory is set aside under a new topic ID.
+                    OpenError::Invalid { .. } if replica.is_some() => self.env.random.uuid(),
+                    e => return Err(e),
+                };
+                self.vacate_directory(image, topic, key.index, occupant_id, replica.is_some()).map_err(io)?;
                 if self.removals.contains(topic, key.index) {
                     return Ok(None);
                 }
                 open()?
             }
-            other => other?,
         };
         report_recovery(topic, key.index, &recovery);
         if log.latest_epoch() > log.options().max_leader_epoch {
@@ -79,25 +91,12 @@ impl Partitions {
                 "the log ends in a leader epoch that is newer than the metadata's. This replica accepts no records \
                  until the cluster metadata reaches that epoch. To fix this, first make sure that other replicas are \
                  in sync. Then stop this broker, remove the partition's directory, and restart the broker to \
-                 replicate the partition again. See \"Recover a replica that lost files\" in the recovery guide");
+                 replicate the partition again. See \"Rebuild a replica by hand\" in the recovery guide");
         }
         if recovery.lost_start {
-            // The loss of the log's first segment files is recorded in the checkpoint files immediately, because the
-            // next start may find no other evidence of it.
-            self.checkpoints.set_lost_before(topic.as_str(), key.index, log.log_start_offset());
-            if let Err(e) = self.checkpoints.write() {
-                warn!(topic = %topic, partition = key.index,
-                    "cannot write the checkpoint files to record that this log's first segment files are missing; \
-                     retrying at the next checkpoint: {e}");
-            }
-        }
-        let lost_before = self.checkpoints.lost_before(topic.as_str(), key.index);
-        if log.log_start_offset() <= lost_before {
-            error!(topic = %topic, partition = key.index, offset = lost_before,
-                "segment files are missing: this replica has lost the records before the offset in the `offset` \
-                 field. If other replicas are in sync, stop this broker, remove the partition's directory, and \
-                 restart the broker to replicate it again. If none is in sync, keep the directory and see \"Recover \
-                 a replica that lost files\" in the recovery guide");
+            error!(topic = %topic, partition = key.index, offset = log.log_start_offset(),
+                "segment files are missing: the partition has lost the records before the offset in the `offset` \
+                 field, and has no other replica to restore them from");
         }
         let high_watermark = self.checkpoints.high_watermark(topic.as_str(), key.index);
         let params = PartitionParams {
@@ -108,10 +107,8 @@ impl Partitions {
             config,
             metadata,
             high_watermark,
-            lost_before,
         };
         let (now_ms, checkpoints) = (self.env.clock.monotonic_ms() as i64, self.checkpoints.clone());
-        let node_id = self.settings.node_id();
         let partition = Partition::new(params, node_id, now_ms, checkpoints, self.dir.clone(), self.metrics.clone());
         partition.set_removal_bound(image.removal_bound(key));
         Ok(Some(partition))
@@ -143,6 +140,19 @@ impl Partitions {
             ..LogOptions::default()
         }
     }
+}
+
+/// Returns the metadata against which recovery checks the replica on broker `node_id`, or `None` if no other broker has
+/// a copy of the partition. A replica that a reassignment is adding counts once it is in the ISR.
+fn replica_options(
+    node_id: BrokerId,
+    metadata: &chronik_metadata::Partition,
+    config: &TopicConfig,
+) -> Option<ReplicaOptions> {
+    let has_copy = |id: &BrokerId| *id != node_id && (!metadata.adding().contains(id) || metadata.isr().contains(id));
+    let is_replicated = metadata.replicas().iter().any(has_copy) && !is_injected(Fault::LocalLogStartTrusted);
+    let is_compacted = config.cleanup_policy.compact;
+    is_replicated.then_some(ReplicaOptions { log_start_offset: metadata.log_start_offset, is_compacted })
 }
 
 /// Logs the truncation and corruption found while a log was opened.

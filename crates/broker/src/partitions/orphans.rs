@@ -9,7 +9,7 @@ use std::path::Path;
 
 use chronik_metadata::Image;
 use chronik_protocol::types::{PartitionId, PartitionKey, TopicId, TopicName};
-use chronik_storage::partition_metadata::encode_id;
+use chronik_storage::partition_metadata::{self, encode_id};
 use chronik_storage::{ChangeError, CheckpointedOffsets, LastShutdown, Log, LogOptions, OpenError, unclean};
 use tracing::{info, warn};
 
@@ -137,20 +137,33 @@ impl Partitions {
 
     /// Frees a partition directory that another topic with the same name occupies. The directory is queued for
     /// removal if that topic was deleted, and moved aside otherwise.
+    ///
+    /// The directory may also be the partition's own, with a corrupt topic ID. If the partition `is_replicated`, its
+    /// recovery point is therefore kept, so that the new log counts as having lost its records.
     pub(super) fn vacate_directory(
         &self,
         image: &Image,
         topic: &TopicName,
         index: PartitionId,
         occupant_id: TopicId,
+        is_replicated: bool,
     ) -> io::Result<()> {
         let occupant = PartitionKey { topic_id: occupant_id, index };
         if image.was_deleted(occupant_id) {
             self.queue_removal(topic, occupant);
             return Ok(());
         }
-        let not_moved = self.set_aside(&[self.stray(topic, occupant)])?;
-        not_moved.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
+        let strays = [self.stray(topic, occupant)];
+        let error = if is_replicated {
+            warn!(topic = %topic, partition = index, stray_topic_id = %encode_id(occupant_id),
+                "the partition's directory has an unknown or corrupt topic ID; moving it to stray/ and replicating \
+                 the partition again");
+            self.strays.prepare(&strays)?;
+            self.strays.set_aside(&strays).pop().map(|(_, error)| error)
+        } else {
+            self.set_aside(&strays)?.pop().map(|(_, error)| error)
+        };
+        error.map_or(Ok(()), Err)
     }
 
     /// Moves the directories of partitions that are not assigned to this broker to `stray/`, and removes their entries
@@ -195,6 +208,9 @@ impl Partitions {
         self.strays.restore(key, path, |from, stray| {
             let checkpointed = stray.checkpointed;
             let now_ms = self.env.clock.wall_ms();
+            // The directory's path identifies its topic, even if its files no longer do.
+            partition_metadata::write(&**self.dir.disk(), from, key.topic_id)
+                .map_err(|error| OpenError::Io { path: from.to_owned(), error })?;
             let (mut log, recovery) = Log::open_in(
                 &self.files,
                 from.to_owned(),

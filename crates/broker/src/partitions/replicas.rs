@@ -53,6 +53,11 @@ impl Partitions {
             self.all_open().iter().filter(|partition| partition.is_leader() && !self.is_withheld(partition))
         {
             self.maybe_alter_isr(partition);
+            // A leader may have deleted records on its own, for example while it was the only replica. No follower can
+            // join the ISR until the metadata has that log start offset.
+            if partition.offsets().log_start > partition.committed_start() {
+                self.propose_log_start(partition);
+            }
         }
     }
 

@@ -1,14 +1,35 @@
 //! Applies retention to all partition logs on disk, both open and closed.
+//!
+//! Retention of a replicated partition has three steps: the leader proposes a log start offset to the controller, the
+//! reconciler applies it on every replica, and each replica deletes the segments below it.
 
-use chronik_metadata::Image;
-use chronik_protocol::types::PartitionKey;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_env::task::{Pool, blocking_on};
+use chronik_metadata::request::{ChangeLogStart, Request};
+use chronik_metadata::{Image, Topic};
+use chronik_protocol::types::{PartitionId, PartitionKey};
+use parking_lot::Mutex;
 use tracing::{info, warn};
 
 use super::{Partition, Partitions};
 
+/// The maximum number of log start offsets in one request to the controller, which becomes one metadata entry.
+const LOG_STARTS_PER_REQUEST: usize = 2_000;
+
+/// The changes of log start offsets that wait for [`Partitions::advance_log_starts`].
+#[derive(Default)]
+pub(super) struct LogStartChanges {
+    /// The offsets to propose to the controller.
+    proposed: Mutex<BTreeMap<PartitionKey, ChangeLogStart>>,
+    /// The partitions whose new offset is committed and whose segments have yet to be deleted.
+    committed: Mutex<BTreeSet<PartitionKey>>,
+}
+
 impl Partitions {
-    /// Applies retention to all open partitions, and cleans up orphaned directories. If this broker leads a partition
-    /// whose log is not open and may have expired segments, the log is opened temporarily. Blocks on disk I/O.
+    /// Applies retention to all open partitions, and cleans up orphaned directories. A closed log that may have expired
+    /// segments is opened temporarily. Blocks on disk I/O.
     pub(crate) fn apply_retention(&self, image: &Image) {
         if self.dir.has_failed() {
             return;
@@ -34,15 +55,7 @@ impl Partitions {
             if self.retention_due_ms.lock().get(&key).is_some_and(|expires_ms| now_ms <= *expires_ms) {
                 continue;
             }
-            match self.get_if_open(topic.id, index) {
-                Some(partition) => self.apply_retention_to(&partition),
-                None => {
-                    let Ok(partition) = self.get_leader(topic, index) else { continue };
-                    if !self.evict(&partition) {
-                        self.apply_retention_to(&partition);
-                    }
-                }
-            }
+            self.open_and_apply_retention(topic, index);
         }
         if let Err(e) = self.clean_up_orphans(&orphans) {
             warn!(
@@ -52,11 +65,79 @@ impl Partitions {
         }
     }
 
+    fn open_and_apply_retention(&self, topic: &Topic, index: PartitionId) {
+        match self.get_if_open(topic.id, index) {
+            Some(partition) => self.apply_retention_to(&partition),
+            None => {
+                if let Ok(partition) = self.get_replica(topic, index)
+                    && !self.evict(&partition)
+                {
+                    self.apply_retention_to(&partition);
+                }
+            }
+        }
+    }
+
     pub(super) fn apply_retention_to(&self, partition: &Partition) {
         let freed_bytes = partition.apply_retention(self.env.clock.wall_ms());
         if freed_bytes > 0 {
             let log_start = partition.offsets().log_start;
             info!(topic = %partition.topic, partition = partition.key.index, freed_bytes, log_start, "deleted segments because of retention or DeleteRecords");
+        }
+        self.propose_log_start(partition);
+    }
+
+    /// Queues a request to advance the log start offset of a replicated partition that this broker leads, if records
+    /// have expired or its log starts above the offset in the metadata. Blocks the calling thread.
+    pub(super) fn propose_log_start(&self, partition: &Partition) {
+        if let Some(change) = partition.log_start_proposal(self.env.clock.wall_ms()) {
+            self.log_starts.proposed.lock().insert(partition.key, change);
+        }
+    }
+
+    /// Queues the deletion of segments for each local replica of a replicated partition, open or closed, whose log
+    /// start offset has advanced between two images.
+    pub(super) fn queue_segment_deletions(&self, old_image: &Image, new_image: &Image) {
+        let node_id = self.settings.node_id();
+        for delta in new_image.changed_partitions(old_image) {
+            if let (Some(old), Some(new)) = (delta.old, delta.new)
+                && new.log_start_offset > old.log_start_offset
+                && new.replicas().len() > 1
+                && new.has_replica_on(node_id)
+            {
+                self.log_starts.committed.lock().insert(delta.key);
+            }
+        }
+    }
+
+    /// Sends the queued log start offsets to the controller, and runs the queued deletions of segments. Call this
+    /// periodically.
+    pub(crate) async fn advance_log_starts(self: &Arc<Self>) {
+        let proposed: Vec<_> = std::mem::take(&mut *self.log_starts.proposed.lock()).into_values().collect();
+        for chunk in proposed.chunks(LOG_STARTS_PER_REQUEST) {
+            // The controller rejects single changes only if their partition has a new leader or was deleted.
+            if let Err(e) = self.controller.submit(Request::ChangeLogStarts(chunk.to_vec())).await {
+                warn!("retention cannot advance log start offsets; retrying at the next retention run: {e}");
+                break;
+            }
+        }
+        // The next retention run must also check the closed logs again, in case their changes were not committed.
+        for change in proposed {
+            self.retention_due_ms.lock().remove(&PartitionKey { topic_id: change.topic_id, index: change.partition });
+        }
+        let committed = std::mem::take(&mut *self.log_starts.committed.lock());
+        if !committed.is_empty() {
+            let partitions = self.clone();
+            blocking_on(&*self.env.tasks, Pool::Background, move || partitions.delete_segments(committed)).await;
+        }
+    }
+
+    fn delete_segments(&self, keys: BTreeSet<PartitionKey>) {
+        let image = self.controller.image();
+        for key in keys.into_iter().take_while(|_| !self.is_stopping() && !self.dir.has_failed()) {
+            if let Some(topic) = image.topic_by_id(key.topic_id) {
+                self.open_and_apply_retention(topic, key.index);
+            }
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Repairs corrupt or missing records in local logs by fetching them from other in-sync replicas. Repair runs on both
-//! leaders and followers. A range stays corrupt only if no in-sync replica can supply it.
+//! Repairs corrupt or missing records in local logs by fetching them from other replicas. Repair runs on both leaders
+//! and followers. If a range cannot be repaired in place, the replica is rebuilt: it truncates its log and replicates
+//! the rest again. A range stays corrupt only if no replica has its records.
 
-use std::collections::HashSet;
-use std::io;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use chronik_protocol::messages::FetchRequest;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use chronik_protocol::types::{BrokerId, DEBUGGING_CONSUMER, LeaderEpoch, Offset, PartitionKey};
 use chronik_quorum::ControllerHandle;
+use chronik_replication::{RepairFailure, RepairVerdict};
 use chronik_storage::CorruptRange;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -31,8 +32,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of bytes requested in one repair fetch.
 const MAX_FETCH_BYTES: usize = 8 << 20;
+/// Maximum number of fetches per check with which a replica confirms the leader's records before a rebuild. The limit
+/// keeps a large log from delaying the repair of other partitions.
+const MAX_CONFIRMING_FETCHES: usize = 32;
 
-/// Background task that replaces corrupt records in the local logs with copies from other in-sync replicas.
+/// Background task that replaces corrupt records in the local logs with copies from other replicas.
 pub(crate) struct ReplicaRepairer {
     pub(crate) env: Env,
     pub(crate) settings: Arc<LiveSettings>,
@@ -45,15 +49,16 @@ pub(crate) struct ReplicaRepairer {
 /// part of the key, so the remainder of a partly repaired range is not logged again.
 type LoggedRanges = HashSet<(PartitionKey, Offset, Offset)>;
 
-/// The result of trying to replace a corrupt offset range with the copy from one other replica.
-enum RepairResult {
-    Repaired,
-    /// The replica that was asked for a copy cannot read the corrupt range either, or has different records at those
-    /// offsets.
-    NotOnSource,
-    /// The repair attempt was inconclusive and may succeed later.
-    RetryLater,
+/// The progress of confirming that the leader can read the records that a rebuild would discard.
+struct Confirmation {
+    leader_epoch: LeaderEpoch,
+    /// The offset to which the log is to be truncated.
+    from: Offset,
+    /// The offset below which the records are confirmed.
+    next: Offset,
 }
+
+type Confirmations = BTreeMap<PartitionKey, Confirmation>;
 
 impl ReplicaRepairer {
     pub(crate) fn start(self, stop: Stop) {
@@ -62,14 +67,18 @@ impl ReplicaRepairer {
     }
 
     async fn run(&self) {
-        let mut logged = LoggedRanges::new();
+        let (mut logged, mut confirmations) = (LoggedRanges::new(), Confirmations::new());
         loop {
             let corrupt = self.partitions.corrupt_partitions();
-            logged.retain(|(key, _, _)| corrupt.iter().any(|partition| partition.key == *key));
+            let keys: HashSet<_> = corrupt.iter().map(|partition| partition.key).collect();
+            logged.retain(|(key, _, _)| keys.contains(key));
+            confirmations.retain(|key, _| keys.contains(key));
             for partition in corrupt {
                 self.repair_partition(&partition, &mut logged).await;
+                self.maybe_rebuild(&partition, &mut confirmations).await;
             }
             tokio::select! {
+                biased;
                 () = self.partitions.wait_for_corruption() => {}
                 () = sleep(CHECK_INTERVAL) => {}
             }
@@ -79,11 +88,10 @@ impl ReplicaRepairer {
     async fn repair_partition(&self, partition: &Arc<Partition>, logged: &mut LoggedRanges) {
         let image = self.controller.image();
         let PartitionKey { topic_id, index } = partition.key;
-        let Some(metadata) = image.partition(topic_id, index).filter(|metadata| metadata.replicas().len() > 1) else {
+        let Some(metadata) = image.partition(topic_id, index) else { return };
+        // The only replica has no source. It still needs a verdict if the other replicas were removed during a repair.
+        if metadata.replicas().len() == 1 && !partition.awaits_repair() {
             return;
-        };
-        if partition.has_lost_start() {
-            self.maybe_reset_log(partition, metadata).await;
         }
         let mut previous_ranges = Vec::new();
         loop {
@@ -98,7 +106,7 @@ impl ReplicaRepairer {
                     let (from_offset, to_offset) = (range.from_offset, range.to_offset);
                     warn!(
                         topic = %partition.topic, partition = index, file = range.file_name(), from_offset, to_offset,
-                        "records are corrupt or missing in the local log; requesting them from other in-sync replicas"
+                        "records are corrupt or missing in the local log; requesting them from other replicas"
                     );
                 }
                 self.repair_range(partition, metadata, *range).await;
@@ -107,16 +115,16 @@ impl ReplicaRepairer {
         }
     }
 
-    /// Tries to repair a corrupt offset range from each of the other in-sync replicas in turn, starting with the
-    /// leader. Only in-sync replicas are used because they have the same records that this log had.
+    /// Tries to repair a corrupt offset range from each of the other replicas in turn, starting with the leader and the
+    /// ISR. A replica outside the ISR is a valid source too, because leader epoch and offset identify a batch.
     async fn repair_range(&self, partition: &Arc<Partition>, metadata: &PartitionMetadata, range: CorruptRange) {
         let node_id = self.settings.node_id();
-        let mut sources: Vec<_> = metadata.isr().iter().copied().filter(|id| *id != node_id).collect();
-        sources.sort_by_key(|id| *id != metadata.leader);
-        let mut no_source_has_range = !sources.is_empty();
+        let mut sources: Vec<_> = metadata.replicas().iter().copied().filter(|id| *id != node_id).collect();
+        sources.sort_by_key(|id| (*id != metadata.leader, !metadata.isr().contains(id)));
+        let mut failures = Vec::new();
         for source in sources {
             match self.repair_from(source, partition, range).await {
-                RepairResult::Repaired => {
+                Ok(()) => {
                     let is_remainder = |remaining: &CorruptRange| {
                         (remaining.segment, remaining.to_offset) == (range.segment, range.to_offset)
                     };
@@ -130,66 +138,60 @@ impl ReplicaRepairer {
                     }
                     return;
                 }
-                RepairResult::NotOnSource => {}
-                RepairResult::RetryLater => no_source_has_range = false,
+                Err(failure) => failures.push((failure, metadata.is_in_isr_or_elr(source))),
             }
         }
-        if no_source_has_range {
-            partition.mark_unrepairable(range);
+        if let Some(verdict) = RepairVerdict::of(&failures) {
+            partition.mark_unrepairable(range, verdict);
         }
     }
 
-    async fn repair_from(&self, source: BrokerId, partition: &Arc<Partition>, range: CorruptRange) -> RepairResult {
+    async fn repair_from(
+        &self,
+        source: BrokerId,
+        partition: &Arc<Partition>,
+        range: CorruptRange,
+    ) -> Result<(), RepairFailure> {
         // The other replica returns its first batch in full even if the batch exceeds this size limit.
         let size = if range.is_missing() { MAX_FETCH_BYTES as u64 } else { range.to_position - range.from_position };
         let max_bytes = size.min(MAX_FETCH_BYTES as u64) as i32;
-        let batches = match self.fetch(source, partition.key, partition.repair_fetch_position(&range), max_bytes).await
-        {
-            Ok(Ok(batches)) => batches,
-            Ok(Err(ErrorCode::CorruptMessage | ErrorCode::OffsetOutOfRange)) => return RepairResult::NotOnSource,
-            Ok(Err(_)) | Err(_) => return RepairResult::RetryLater,
-        };
+        let batches = self.fetch(source, partition.key, partition.repair_fetch_position(&range), max_bytes).await?;
         let missing = batch_headers(&batches).take_while(|header| header.last_offset() < range.to_offset);
         let bytes = missing.filter_map(|header| header.size()).sum::<usize>().min(batches.len());
-        if batches.is_empty() {
-            // The replica that supplies the copy returns only records below its high watermark, which has not reached
-            // the corrupt range yet.
-            return RepairResult::RetryLater;
-        }
         if !range.is_missing() && partition.may_be_compacted() {
             let mut fetched = batches.to_vec();
             let end = batch_headers(&batches).last().map_or(range.to_offset, |last| last.next_offset());
             if end < range.to_offset {
                 // Only the source's next batch shows whether the rest of the range is a compaction gap.
-                match self.fetch(source, partition.key, (end, -1), 1).await {
-                    Ok(Ok(next)) if !next.is_empty() => fetched.extend_from_slice(&next),
-                    Ok(Err(ErrorCode::CorruptMessage)) => return RepairResult::NotOnSource,
-                    _ => return RepairResult::RetryLater,
-                }
+                fetched.extend_from_slice(&self.fetch(source, partition.key, (end, -1), 1).await?);
             }
             if !is_compacted_alike(&range, &fetched) {
-                return RepairResult::NotOnSource;
+                return Err(RepairFailure::Different);
             }
         }
         let (partition, now_ms) = (partition.clone(), self.env.clock.wall_ms());
         let write_repair = move || partition.repair(&range, &batches[..bytes], now_ms);
         match blocking_on(&*self.env.tasks, Pool::Background, write_repair).await.flatten() {
-            Some(true) => RepairResult::Repaired,
-            Some(false) => RepairResult::NotOnSource,
-            None => RepairResult::RetryLater,
+            Some(true) => Ok(()),
+            Some(false) => Err(RepairFailure::Different),
+            None => Err(RepairFailure::Unavailable),
         }
     }
 
-    /// Fetches committed records from another broker's replica, leader or not, starting at `from_offset`.
-    /// `epoch_before` is the leader epoch of the preceding local record. If it shows that the two logs diverge, the
-    /// result is `OffsetOutOfRange`.
+    /// Fetches at least one batch from another broker's replica, leader or not, starting at `from_offset`.
+    /// `epoch_before` is the leader epoch of the preceding local record, or -1. If it shows that the two logs diverge,
+    /// the result is [`RepairFailure::Absent`].
     async fn fetch(
         &self,
         source: BrokerId,
         key: PartitionKey,
         (from_offset, epoch_before): (Offset, LeaderEpoch),
         max_bytes: i32,
-    ) -> io::Result<Result<Bytes, ErrorCode>> {
+    ) -> Result<Bytes, RepairFailure> {
+        // Waiting for a connection to an offline broker would delay the repair of other partitions.
+        if self.controller.image().broker(source).is_none_or(|broker| broker.fenced) {
+            return Err(RepairFailure::Unavailable);
+        }
         let fetch_partition = FetchPartition::default()
             .with_partition(key.index)
             .with_fetch_offset(from_offset)
@@ -203,24 +205,63 @@ impl ReplicaRepairer {
             .with_session_epoch(-1)
             .with_replica_state(replica.with_replica_epoch(broker_epoch))
             .with_topics(vec![topic]);
-        let mut response =
-            self.peers.connect(source).await?.send_request(&request, FETCH_VERSION, FETCH_TIMEOUT).await?;
-        let data = response.responses.pop().and_then(|mut topic| topic.partitions.pop());
-        let data = data.ok_or(io::ErrorKind::InvalidData)?;
-        Ok(match ErrorCode::from_code(data.error_code) {
-            Some(ErrorCode::None) if data.diverging_epoch.end_offset >= 0 => Err(ErrorCode::OffsetOutOfRange),
-            Some(ErrorCode::None) => Ok(data.records.unwrap_or_default()),
-            error => Err(error.unwrap_or(ErrorCode::UnknownServerError)),
-        })
+        let mut connection = self.peers.connect(source).await.map_err(|_| RepairFailure::Unavailable)?;
+        let response = connection.send_request(&request, FETCH_VERSION, FETCH_TIMEOUT).await;
+        let data = response.ok().and_then(|mut response| response.responses.pop()?.partitions.pop());
+        let data = data.ok_or(RepairFailure::Unavailable)?;
+        match ErrorCode::from_code(data.error_code) {
+            Some(ErrorCode::None) if data.diverging_epoch.end_offset >= 0 => Err(RepairFailure::Absent),
+            Some(ErrorCode::None) => {
+                data.records.filter(|records| !records.is_empty()).ok_or(RepairFailure::Unavailable)
+            }
+            Some(ErrorCode::OffsetOutOfRange) => Err(RepairFailure::Absent),
+            Some(ErrorCode::CorruptMessage) => Err(RepairFailure::Corrupt),
+            _ => Err(RepairFailure::Unavailable),
+        }
     }
 
-    async fn maybe_reset_log(&self, partition: &Arc<Partition>, metadata: &PartitionMetadata) {
-        let (node_id, metadata, partition) = (self.settings.node_id(), metadata.clone(), partition.clone());
-        let (max_lag_ms, now_ms) = (self.settings.config().replica_lag_time_max_ms, self.env.clock.wall_ms());
-        blocking_on(&*self.env.tasks, Pool::Background, move || {
-            partition.maybe_reset_log(node_id, &metadata, max_lag_ms, now_ms)
-        })
-        .await;
+    /// Truncates a follower's log at a range that cannot be repaired in place, once the leader has returned the intact
+    /// records that follow that range. The local copy could otherwise be the last one.
+    async fn maybe_rebuild(&self, partition: &Arc<Partition>, confirmations: &mut Confirmations) {
+        let Some(from) = partition.rebuild_offset() else { return };
+        let (node_id, key) = (self.settings.node_id(), partition.key);
+        let has_other_leader = |metadata: &PartitionMetadata| metadata.leader >= 0 && metadata.leader != node_id;
+        let Some(PartitionMetadata { leader, leader_epoch, .. }) = self.metadata(key).filter(has_other_leader) else {
+            return;
+        };
+        let confirmation = confirmations.entry(key).or_insert(Confirmation { leader_epoch, from, next: from });
+        if (confirmation.leader_epoch, confirmation.from) != (leader_epoch, from) {
+            *confirmation = Confirmation { leader_epoch, from, next: from };
+        }
+        if self.confirm_records(partition, leader, &mut confirmation.next).await
+            && let Some(metadata) = self.metadata(key).filter(|metadata| metadata.leader_epoch == leader_epoch)
+        {
+            let (partition, max_lag_ms) = (partition.clone(), self.settings.config().replica_lag_time_max_ms);
+            let rebuild = move || partition.maybe_rebuild(from, node_id, &metadata, max_lag_ms);
+            blocking_on(&*self.env.tasks, Pool::Background, rebuild).await;
+        }
+    }
+
+    /// Reads the leader's copy of the intact local records from offset `next` on, and advances `next`. Returns whether
+    /// all of them are confirmed. If the leader's copy is corrupt, the read makes the leader repair it.
+    async fn confirm_records(&self, partition: &Partition, leader: BrokerId, next: &mut Offset) -> bool {
+        for _ in 0..MAX_CONFIRMING_FETCHES {
+            let Some(from) = partition.next_intact_offset(*next) else { return true };
+            match self.fetch(leader, partition.key, (from, -1), MAX_FETCH_BYTES as i32).await {
+                Ok(batches) => *next = batch_headers(&batches).last().map_or(from, |last| last.next_offset()),
+                // The leader's log ends here, unless it starts at a higher offset that this broker does not know yet.
+                Err(RepairFailure::Absent) => {
+                    return self.controller.catch_up().await.is_ok()
+                        && self.metadata(partition.key).is_some_and(|metadata| metadata.log_start_offset <= from);
+                }
+                Err(_) => return false,
+            }
+        }
+        false
+    }
+
+    fn metadata(&self, key: PartitionKey) -> Option<PartitionMetadata> {
+        self.controller.image().partition(key.topic_id, key.index).cloned()
     }
 }
 

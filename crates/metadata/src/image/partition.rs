@@ -25,8 +25,8 @@ impl ReplicaLists {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
     pub(crate) replica_lists: Arc<ReplicaLists>,
-    /// The offset below which DeleteRecords has deleted the records. Retention does not advance it, so the actual log
-    /// start offset can be higher. It never decreases.
+    /// The offset below which DeleteRecords or retention has deleted the records. It never decreases. Retention does
+    /// not advance it while the partition has one replica, so the actual log start offset can be higher.
     pub log_start_offset: Offset,
     /// The broker ID of the leader, or -1 if the partition has no leader.
     pub leader: BrokerId,

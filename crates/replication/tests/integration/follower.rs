@@ -51,22 +51,20 @@ fn follower_does_not_fetch_from_epoch_older_than_its_log() {
 
 /// Brokers 1, 2 and 3 are the replicas, and broker 1 is the follower under test.
 #[test]
-fn reset_requires_empty_log_and_another_in_sync_leader() {
-    let empty = LogState { start: 30, ..LOG };
-    let follower = Follower::new(EPOCH, &empty, 30);
-    let can_reset = |isr: &[i32], leader, leader_epoch, since_fetch_ms| {
+fn discarding_records_requires_another_leader_and_no_isr_membership() {
+    let follower = Follower::new(EPOCH, &LOG, 30);
+    let can_discard = |isr: &[i32], leader, leader_epoch, since_fetch_ms| {
         let assignment =
             Assignment { leader_epoch, partition_epoch: 1, replicas: &[1, 2, 3], replication_factor: 3, isr };
-        assert!(!follower.can_reset(1, leader, &assignment, &LOG, since_fetch_ms, 1_000), "the replica has records");
-        follower.can_reset(1, leader, &assignment, &empty, since_fetch_ms, 1_000)
+        follower.can_discard(1, leader, &assignment, since_fetch_ms, 1_000)
     };
-    assert!(can_reset(&[2], 2, EPOCH, None));
-    assert!(!can_reset(&[1, 2], 2, EPOCH, None), "the replica is in the ISR");
-    assert!(!can_reset(&[2], -1, EPOCH, None), "without a leader, no replica is known to have the records");
-    assert!(!can_reset(&[1], 1, EPOCH, None), "the replica is the last copy");
-    assert!(!can_reset(&[2], 2, EPOCH + 1, None), "the assignment is for a different leader epoch");
-    assert!(!can_reset(&[2], 2, EPOCH, Some(2_000)), "the leader may be adding the replica to the ISR");
-    assert!(can_reset(&[2], 2, EPOCH, Some(2_001)));
+    assert!(can_discard(&[2], 2, EPOCH, None));
+    assert!(!can_discard(&[1, 2], 2, EPOCH, None), "the replica is in the ISR");
+    assert!(!can_discard(&[2], -1, EPOCH, None), "without a leader, no replica is known to have the records");
+    assert!(!can_discard(&[1], 1, EPOCH, None), "the replica is the last copy");
+    assert!(!can_discard(&[2], 2, EPOCH + 1, None), "the assignment is for a different leader epoch");
+    assert!(!can_discard(&[2], 2, EPOCH, Some(2_000)), "the leader may be adding the replica to the ISR");
+    assert!(can_discard(&[2], 2, EPOCH, Some(2_001)));
 }
 
 #[test]

@@ -88,7 +88,8 @@ fn partition_files_match_kafka_format() {
     assert_file(&disk, "00000000000000000005.index", &hex("00000003 0000008a"));
     // The only time index entry has the timestamp of the idempotent producer's batch, 1,700,000,000,000.
     assert_file(&disk, "00000000000000000005.timeindex", &hex("0000018bcfe56800 00000003"));
-    assert_file(&disk, "leader-epoch-checkpoint", b"0\n2\n7 0\n8 4\n");
+    // The checksum covers the topic ID and the preceding text.
+    assert_file(&disk, "leader-epoch-checkpoint", b"0\n2\n7 0\n8 4\n# crc32c d6ac95f7\n");
     assert_file(&disk, "partition.metadata", b"version: 0\ntopic_id: ESIzRFVmR4iZqrvM3e7_AA");
     // The producer snapshot contains version 1, a CRC and no producers.
     assert_file(&disk, "00000000000000000005.snapshot", &hex("0001 48674bc7 00000000"));
@@ -141,8 +142,16 @@ fn offset_checkpoint_round_trips() {
         BTreeMap::from([(("a.b".to_owned(), 10), 7), (("a.b".to_owned(), 2), i64::MAX), (("z".to_owned(), 0), 0)]);
     checkpoint::write_offsets(&disk, &path, &offsets).expect("write the checkpoint");
     let text = chronik_env::fs::read_file(&disk, &path, 1000).expect("read the file").expect("file should exist");
-    assert_eq!(String::from_utf8_lossy(&text), "0\n3\na.b 2 9223372036854775807\na.b 10 7\nz 0 0\n");
+    assert_eq!(String::from_utf8_lossy(&text), "0\n3\na.b 2 9223372036854775807\na.b 10 7\nz 0 0\n# crc32c e56db177\n");
     assert_eq!(checkpoint::read_offsets(&disk, &path).expect("read the checkpoint"), offsets);
+    for bit in 0..8 * text.len() {
+        let mut flipped = text.clone();
+        flipped[bit / 8] ^= 1 << (bit % 8);
+        replace_file(&disk, &path, &flipped).expect("write the file");
+        assert!(checkpoint::read_offsets(&disk, &path).is_err(), "bit {bit} was flipped");
+    }
+    replace_file(&disk, &path, &text[..text.len() - 18]).expect("write the file");
+    assert_eq!(checkpoint::read_offsets(&disk, &path).expect("a file without a checksum is valid"), offsets);
 }
 
 #[test]

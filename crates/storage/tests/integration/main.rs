@@ -7,6 +7,7 @@ mod follower;
 mod formats;
 mod fuzz_regressions;
 mod lookups;
+mod lost_files;
 mod mutations;
 mod producers;
 mod random_operations;

@@ -331,19 +331,12 @@ fn open_reports_file_with_unsupported_version() {
         bytes[2..6].copy_from_slice(&crc.to_be_bytes());
         bytes
     };
-    let cases = [
-        ("partition.metadata", b"version: 1\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ".to_vec(), 1),
-        ("leader-epoch-checkpoint", b"1\n0\n".to_vec(), 1),
-        ("damaged-ranges", with_crc(vec![0, 9, 0, 0, 0, 0, 0, 0, 0, 0]), 9),
-    ];
-    for (name, contents, found) in cases {
-        let disk = disk();
-        write_log(&disk, 1);
-        chronik_env::fs::replace_file(&disk, &dir().join(name), &contents).expect("write the file");
-        match try_open(&disk, &options(), with_recovery_point(0), LastShutdown::Clean).err() {
-            Some(OpenError::UnknownVersion { file, version }) => assert_eq!((file, version), (dir().join(name), found)),
-            other => panic!("{name}: {other:?}"),
-        }
+    let (disk, path) = (disk(), dir().join("damaged-ranges"));
+    write_log(&disk, 1);
+    chronik_env::fs::replace_file(&disk, &path, &with_crc(vec![0, 9, 0, 0, 0, 0, 0, 0, 0, 0])).expect("write the file");
+    match try_open(&disk, &options(), with_recovery_point(0), LastShutdown::Clean).err() {
+        Some(OpenError::UnknownVersion { file, version }) => assert_eq!((file, version), (path, 9)),
+        other => panic!("{other:?}"),
     }
 }
 

@@ -469,9 +469,6 @@ impl<'a> FetchContext<'a> {
         target.progress = Some(self.params.progress(partition));
         if let (Some(follower), Readable::Data(partition)) = (self.params.follower, partition) {
             let fetch = follower_fetch(follower, target);
-            if partition.follower_has_lost_records(&fetch.position) {
-                return Err(ErrorCode::KafkaStorageError);
-            }
             // A rejected position is checked again, so that a later fetch of the session cannot read past the error.
             if target.is_in_request {
                 self.cx.broker.partitions.record_follower_fetch(partition, &fetch)?;
@@ -513,9 +510,13 @@ fn read_one(
     partition.check_epoch(request.current_leader_epoch.max(NO_EPOCH))?;
     let offsets = partition.offsets();
     let mut data = partition_data(target, &offsets, params.read_committed);
-    let end = if params.follower.is_some() { offsets.log_end } else { offsets.high_watermark };
+    // A node that repairs its log may read above the high watermark, which can stall until the repair is done. It needs
+    // an error at the log end offset, because an empty response does not show that this replica lacks the records.
+    let is_repair = params.is_node && params.is_debug_fetch;
+    let end = if params.follower.is_some() || is_repair { offsets.log_end } else { offsets.high_watermark };
     let sent_offsets = Some(LastSentOffsets { high_watermark: offsets.high_watermark, log_start: offsets.log_start });
-    let is_out_of_range = request.fetch_offset < offsets.log_start || request.fetch_offset > offsets.log_end;
+    let last_valid = offsets.log_end - i64::from(is_repair);
+    let is_out_of_range = !(offsets.log_start..=last_valid).contains(&request.fetch_offset);
     match divergence(partition, request.last_fetched_epoch, request.fetch_offset) {
         Ok(Some(diverging)) => {
             data.diverging_epoch = diverging;

@@ -38,6 +38,8 @@ pub(crate) enum ProduceError {
     OutOfResources,
     #[error("timed out waiting for other logs to be flushed, because the broker's open file limit is low")]
     FlushBacklog,
+    #[error("the partition's producer state is incomplete until its corrupt records are repaired")]
+    Repairing,
     #[error("the batch is larger than segment.bytes")]
     LargerThanSegment,
     #[error("{0}")]
@@ -55,9 +57,10 @@ impl ProduceError {
         match self {
             ProduceError::Deleted => ErrorCode::UnknownTopicOrPartition,
             ProduceError::Closed | ProduceError::NotLeader => ErrorCode::NotLeaderOrFollower,
-            ProduceError::DirectoryFailed | ProduceError::LowSpace | ProduceError::OutOfResources => {
-                ErrorCode::KafkaStorageError
-            }
+            ProduceError::DirectoryFailed
+            | ProduceError::LowSpace
+            | ProduceError::OutOfResources
+            | ProduceError::Repairing => ErrorCode::KafkaStorageError,
             ProduceError::FlushBacklog => ErrorCode::RequestTimedOut,
             ProduceError::LargerThanSegment => ErrorCode::RecordListTooLarge,
             ProduceError::Sequence(SequenceError::OutOfOrder { .. }) => ErrorCode::OutOfOrderSequenceNumber,
@@ -129,6 +132,9 @@ impl Partition {
         let Role::Leader(leader) = &state.role else { return Err(ProduceError::NotLeader) };
         leader.check_in_sync(acks).map_err(ProduceError::NotEnoughReplicas)?;
         let leader_epoch = leader.epoch();
+        if batch.header.has_producer_id() && state.repair.lacks_producer_state(&state.log) {
+            return Err(ProduceError::Repairing);
+        }
         let check_duplicates =
             !is_injected(Fault::ProducersUnknownToNewLeader) || state.log.latest_epoch() == leader_epoch;
         if check_duplicates

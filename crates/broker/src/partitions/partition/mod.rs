@@ -24,13 +24,14 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
 use chronik_config::{FlushMode, TopicConfig};
 use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionKey, TopicName};
-use chronik_storage::{CorruptRange, Log, LogOptions, LogReader, ProducerStates};
+use chronik_storage::{Log, LogOptions, LogReader, ProducerStates};
 use parking_lot::{Condvar, Mutex};
 use tokio::time::Instant;
 
 use self::append_times::AppendTimes;
 use self::compaction::CleanerState;
 use self::delayed_produces::DelayedProduces;
+use self::repair::RepairState;
 use self::role::Role;
 use self::sync::SyncState;
 use crate::directory::{Checkpoints, DataDir};
@@ -70,6 +71,8 @@ pub(crate) struct Partition {
     state: Mutex<State>,
     high_watermark: AtomicI64,
     log_start: AtomicI64,
+    /// The log start offset in the last applied metadata.
+    committed_start: AtomicI64,
     log_end: AtomicI64,
     /// Number of bytes appended since the partition was opened that are below the high watermark.
     readable_bytes: AtomicU64,
@@ -91,14 +94,15 @@ pub(crate) struct Partition {
     traffic: Arc<TopicTraffic>,
     /// Whether a request has used this partition since the last call to [`Partition::was_used`].
     used: AtomicBool,
-    /// The offset below which records were lost because the log's first segment files went missing, or -1 if none were
-    /// lost.
-    lost_before: AtomicI64,
+    /// The value of [`Partition::is_incomplete`].
+    is_incomplete: AtomicBool,
 }
 
 struct State {
     log: Log,
     role: Role,
+    /// Whether the partition has a replica on another broker, including one that a reassignment is adding.
+    has_other_replicas: bool,
     config: Arc<TopicConfig>,
     produces: DelayedProduces,
     /// Whether the partition is in the on-disk list of logs that need recovery after a crash.
@@ -112,10 +116,9 @@ struct State {
     /// For each append that is not yet below the high watermark, its end offset and the value of `appended_bytes` after
     /// it.
     uncommitted_appends: VecDeque<(Offset, u64)>,
-    /// Corrupt ranges that no other in-sync replica could supply, with the time of the last attempt.
-    unrepairable: Vec<(CorruptRange, Instant)>,
-    /// When this replica last prepared a fetch. After a recent fetch, the leader may be about to add the replica to the
-    /// ISR.
+    repair: RepairState,
+    /// When this replica last prepared a fetch in the current leader epoch. After a recent fetch, the leader may be
+    /// about to add the replica to the ISR.
     last_fetch_at: Option<Instant>,
     /// The last logged error from applying a Fetch response. It suppresses duplicate warnings, because the fetch is
     /// retried many times per second.
@@ -136,9 +139,6 @@ pub(crate) struct PartitionParams<'a> {
     pub(crate) metadata: &'a chronik_metadata::Partition,
     /// The checkpointed high watermark.
     pub(crate) high_watermark: Offset,
-    /// The offset below which records were lost because the log's first segment files went missing, or -1 if none were
-    /// lost.
-    pub(crate) lost_before: Offset,
 }
 
 impl Partition {
@@ -152,8 +152,9 @@ impl Partition {
         dir: Arc<DataDir>,
         metrics: Arc<LogMetrics>,
     ) -> Self {
-        let PartitionParams { key, topic, opened_at, mut log, config, metadata, high_watermark, lost_before } = params;
+        let PartitionParams { key, topic, opened_at, mut log, config, metadata, high_watermark } = params;
         let role = Role::new(node_id, metadata, &mut log, high_watermark, &config, now_ms);
+        let repair = RepairState::new(&log);
         Partition {
             key,
             opened_at,
@@ -165,6 +166,8 @@ impl Partition {
             reader: log.reader(),
             high_watermark: AtomicI64::new(role.high_watermark()),
             log_start: AtomicI64::new(log.log_start_offset()),
+            committed_start: AtomicI64::new(metadata.log_start_offset),
+            is_incomplete: AtomicBool::new(repair.is_incomplete(&log)),
             log_end: AtomicI64::new(log.log_end_offset()),
             readable_bytes: AtomicU64::new(0),
             appended_bytes: AtomicU64::new(0),
@@ -176,6 +179,7 @@ impl Partition {
             state: Mutex::new(State {
                 log,
                 role,
+                has_other_replicas: metadata.replicas() != [node_id],
                 config,
                 produces: DelayedProduces::default(),
                 is_marked_unclean: false,
@@ -184,14 +188,13 @@ impl Partition {
                 append_times: AppendTimes::default(),
                 cleaner: CleanerState::default(),
                 uncommitted_appends: VecDeque::new(),
-                unrepairable: Vec::new(),
+                repair,
                 last_fetch_at: None,
                 last_follower_error: None,
             }),
             watches: Arc::default(),
             sync_finished: Condvar::new(),
             used: AtomicBool::new(true),
-            lost_before: AtomicI64::new(lost_before),
         }
     }
 

@@ -1,82 +1,141 @@
 //! Repairs one replica's log with records from other replicas.
 //!
-//! Corrupt bytes are overwritten in place, and segments that are missing from the middle of the log are recreated.
-//! Segments that are missing from the start of the log are not restored, and the log keeps its remaining records. Only
-//! a follower that has lost all of its segments replicates the whole log again.
+//! Corrupt bytes are overwritten in place, and lost segments are filled again. If a range cannot be repaired in place,
+//! the replica truncates its log there and replicates the rest again (decision 0044).
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
-use chronik_replication::FetchPosition;
-use chronik_storage::{CorruptRange, ReadError};
+use chronik_replication::RepairVerdict;
+use chronik_storage::{CorruptRange, Log, ReadError};
 use tokio::time::Instant;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
-use super::role::{Role, assignment, log_state};
+use super::role::{Role, assignment};
 use super::{Partition, State, batch_headers};
 
 /// Number of bytes that the scrubber reads per step.
 const SCRUB_READ_BYTES: usize = 1 << 20;
-/// Delay before repair is retried for a range that no other in-sync replica could supply.
-const REPAIR_RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// Delay before repair in place is retried for a range that no other replica could supply.
+const REPAIR_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-impl State {
-    /// Returns the corrupt ranges that end above the log start offset and were not recently found to be unrepairable.
-    fn ranges_to_repair(&self) -> impl Iterator<Item = CorruptRange> {
-        let log_start = self.log.log_start_offset();
-        let ranges = Vec::clone(&self.log.corrupt_ranges()).into_iter();
-        let ranges = ranges.filter(move |range| range.from_offset < range.to_offset && range.to_offset > log_start);
-        let is_unrepairable = |range: &CorruptRange| {
-            self.unrepairable
-                .iter()
-                .any(|(unrepairable, at)| unrepairable == range && at.elapsed() < REPAIR_RETRY_INTERVAL)
-        };
-        ranges.filter(move |range| !is_unrepairable(range))
+/// What a replica knows about the corrupt ranges of its log. The state is not stored, because recovery and the next
+/// repair attempt derive it from the ranges again.
+pub(super) struct RepairState {
+    /// The offset below which recovery found the corrupt ranges, or 0 if it found none or the log is the only copy.
+    found_below: Offset,
+    /// Whether recovery found the end of the log to be unreadable. The log's last leader epochs may then be missing.
+    has_lost_end: bool,
+    /// The ranges that no other replica could supply, each with the time of the last attempt.
+    verdicts: Vec<(CorruptRange, RepairVerdict, Instant)>,
+}
+
+impl RepairState {
+    /// Creates the state of a log that has just been opened.
+    pub(super) fn new(log: &Log) -> Self {
+        let found_below = log.options().replica.and_then(|_| live_ranges(log).map(|range| range.to_offset).max());
+        RepairState {
+            found_below: found_below.unwrap_or(0),
+            has_lost_end: found_below == Some(log.log_end_offset()),
+            verdicts: Vec::new(),
+        }
     }
+
+    /// Computes the value of [`Partition::is_incomplete`].
+    pub(super) fn is_incomplete(&self, log: &Log) -> bool {
+        let is_lost_file = |range: &CorruptRange| match range.is_missing() {
+            true => range.to_offset <= self.found_below,
+            false => self.has_lost_end && range.to_offset == self.found_below,
+        };
+        let counts = |range: CorruptRange| {
+            self.verdict(&range).map_or_else(|| is_lost_file(&range), |verdict| verdict == RepairVerdict::Rebuild)
+        };
+        live_ranges(log).any(counts) && !is_injected(Fault::ReplicaLossUnnoticed)
+    }
+
+    /// Returns whether the producer state may lack batches that another replica has, because recovery could not read
+    /// them. A retry of such a batch would not be recognized as a duplicate.
+    pub(super) fn lacks_producer_state(&self, log: &Log) -> bool {
+        self.found_below > 0 && self.recoverable_ranges(log).any(|range| range.to_offset <= self.found_below)
+    }
+
+    /// Returns the corrupt ranges whose records are not known to be lost on every replica.
+    fn recoverable_ranges(&self, log: &Log) -> impl Iterator<Item = CorruptRange> {
+        live_ranges(log).filter(|range| self.verdict(range) != Some(RepairVerdict::Lost))
+    }
+
+    fn verdict(&self, range: &CorruptRange) -> Option<RepairVerdict> {
+        self.verdicts.iter().find(|(judged, ..)| judged == range).map(|(_, verdict, _)| *verdict)
+    }
+}
+
+/// Returns the corrupt ranges that contain offsets above the log start offset, in ascending order.
+fn live_ranges(log: &Log) -> impl Iterator<Item = CorruptRange> {
+    let log_start = log.log_start_offset();
+    let ranges = Vec::clone(&log.corrupt_ranges()).into_iter();
+    ranges.filter(move |range| range.from_offset < range.to_offset && range.to_offset > log_start)
 }
 
 impl Partition {
     /// Returns whether the log has corrupt or missing records. Does not take the state lock.
     pub(crate) fn has_corruption(&self) -> bool {
-        self.has_lost_start() || !self.reader.corrupt_ranges().is_empty()
+        !self.reader.corrupt_ranges().is_empty()
     }
 
-    /// Returns whether this replica lacks records because its first segment files went missing. The loss stops counting
-    /// once the log start offset advances, because the lost records are older than the new start and would have been
-    /// deleted anyway. Does not lock the partition's state.
-    pub(crate) fn has_lost_start(&self) -> bool {
-        self.log_start.load(Ordering::Acquire) <= self.lost_before.load(Ordering::Acquire)
+    /// Returns whether this replica lacks records that another replica may have, because it has lost files or the end
+    /// of its log, or because a corrupt range cannot be repaired in place. Does not take the state lock.
+    ///
+    /// The value can change at any time. It becomes `false` when the records are repaired, when they prove to be lost
+    /// on every replica, or when the replica has left the ISR and the ELR and has truncated its log.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.is_incomplete.load(Ordering::Acquire)
     }
 
-    /// Returns whether `follower` still has records that this replica lost when its first segment files went missing.
-    /// The follower would delete them if it adopted this log's start offset.
-    pub(crate) fn follower_has_lost_records(&self, follower: &FetchPosition) -> bool {
-        let is_empty = follower.log_start >= follower.offset;
-        self.has_lost_start() && !is_empty && follower.log_start < self.log_start.load(Ordering::Acquire)
+    /// Updates [`Partition::is_incomplete`]. Call this after changing the corrupt ranges or the log start offset.
+    pub(super) fn publish_completeness(&self, state: &State) {
+        self.is_incomplete.store(state.repair.is_incomplete(&state.log), Ordering::Release);
     }
 
     /// Returns the corrupt ranges to repair, excluding those that the other replicas recently could not supply.
     pub(crate) fn ranges_to_repair(&self) -> Vec<CorruptRange> {
         let state = self.state.lock();
-        if state.rejection.is_some() { Vec::new() } else { state.ranges_to_repair().collect() }
+        let is_due = |range: &CorruptRange| {
+            state.repair.verdicts.iter().all(|(judged, _, at)| judged != range || at.elapsed() >= REPAIR_RETRY_INTERVAL)
+        };
+        live_ranges(&state.log).filter(|range| state.rejection.is_none() && is_due(range)).collect()
     }
 
-    /// Records that no other in-sync replica can supply the range, which postpones the next repair attempt.
-    pub(crate) fn mark_unrepairable(&self, range: CorruptRange) {
+    /// Records that no other replica can supply the range, which postpones the next repair attempt.
+    pub(crate) fn mark_unrepairable(&self, range: CorruptRange, verdict: RepairVerdict) {
         let mut state = self.state.lock();
-        state.unrepairable.retain(|(unrepairable, at)| *unrepairable != range && at.elapsed() < REPAIR_RETRY_INTERVAL);
-        state.unrepairable.push((range, Instant::now()));
+        let (topic, partition) = (&self.topic, self.key.index);
+        let CorruptRange { from_offset, to_offset, .. } = range;
+        match verdict {
+            _ if state.repair.verdict(&range) == Some(verdict) => {}
+            RepairVerdict::Rebuild => warn!(%topic, partition, from_offset, to_offset,
+                "corrupt or missing records cannot be repaired in place; this replica leaves the ISR and replicates \
+                 them again"),
+            RepairVerdict::Lost => error!(%topic, partition, from_offset, to_offset,
+                "corrupt or missing records cannot be repaired, because no other replica has them"),
+        }
+        let ranges = state.log.corrupt_ranges();
+        state.repair.verdicts.retain(|(judged, ..)| *judged != range && ranges.contains(judged));
+        state.repair.verdicts.push((range, verdict, Instant::now()));
+        self.publish_completeness(&state);
     }
 
-    /// Returns whether the log has a corrupt range that another in-sync replica may be able to supply.
+    /// Returns whether the replica is incomplete or rejects idempotent producers until a repair attempt has a result.
+    pub(crate) fn awaits_repair(&self) -> bool {
+        let state = self.state.lock();
+        self.is_incomplete() || state.repair.lacks_producer_state(&state.log)
+    }
+
+    /// Returns whether the log has a corrupt range that another replica may be able to supply.
     pub(crate) fn is_repairable(&self) -> bool {
         let state = self.state.lock();
-        let has_source = match &state.role {
-            Role::Leader(leader) => leader.in_sync().len() > 1,
-            Role::Follower(_) => true,
-        };
-        has_source && state.ranges_to_repair().next().is_some()
+        state.has_other_replicas && state.repair.recoverable_ranges(&state.log).next().is_some()
     }
 
     /// Returns the offset from which to fetch the corrupt `range` from another replica, and the leader epoch of the
@@ -105,7 +164,9 @@ impl Partition {
         if state.rejection.is_some() || self.mark_unclean(&mut state).is_err() {
             return None;
         }
-        match state.log.repair(range, batches, now_ms) {
+        let repaired = state.log.repair(range, batches, now_ms);
+        self.publish_completeness(&state);
+        match repaired {
             Ok(fits) => Some(fits),
             Err(e) => {
                 warn!(topic = %self.topic, partition = self.key.index, "cannot overwrite corrupt records with the copy from another replica; they remain corrupt: {e}");
@@ -117,43 +178,46 @@ impl Partition {
         }
     }
 
-    /// Resets a follower that has lost all of its segments, so that it replicates the whole log again. Does nothing
-    /// unless the log is empty and the replica is out of the ISR, so no records are discarded. Blocks the calling
-    /// thread.
-    pub(crate) fn maybe_reset_log(
+    /// Returns the first offset of the first range that can be restored only by replicating it again.
+    pub(crate) fn rebuild_offset(&self) -> Option<Offset> {
+        let state = self.state.lock();
+        let needs_rebuild = |range: &CorruptRange| state.repair.verdict(range) == Some(RepairVerdict::Rebuild);
+        live_ranges(&state.log).find(needs_rebuild).map(|range| range.from_offset)
+    }
+
+    /// Returns the first offset from `from` on that is in the log and is not known to be corrupt.
+    pub(crate) fn next_intact_offset(&self, from: Offset) -> Option<Offset> {
+        let skip = |offset: Offset, range: &CorruptRange| {
+            if range.from_offset <= offset { offset.max(range.to_offset) } else { offset }
+        };
+        let offset = self.reader.corrupt_ranges().iter().fold(from.max(self.reader.log_start_offset()), skip);
+        (offset < self.reader.log_end_offset()).then_some(offset)
+    }
+
+    /// Truncates the log to `offset`, so that this replica fetches the rest from the leader again. Does nothing unless
+    /// it is a follower that cannot be elected. The caller must have checked that the leader in `metadata` can read the
+    /// records that are discarded. Blocks the calling thread.
+    pub(crate) fn maybe_rebuild(
         &self,
+        offset: Offset,
         node_id: BrokerId,
         metadata: &chronik_metadata::Partition,
         max_lag_ms: i64,
-        now_ms: i64,
     ) {
         let mut state = self.state.lock();
-        let since_last_fetch_ms = state.last_fetch_at.map(|at| at.elapsed().as_millis() as i64);
-        let log = log_state(&state.log, &state.config);
-        let can_reset = match &state.role {
-            Role::Leader(_) => false,
-            Role::Follower(follower) => follower.can_reset(
-                node_id,
-                metadata.leader,
-                &assignment(metadata),
-                &log,
-                since_last_fetch_ms,
-                max_lag_ms,
-            ),
-        };
-        if !can_reset || !self.has_lost_start() || state.rejection.is_some() {
+        let since_fetch_ms = state.last_fetch_at.map(|at| at.elapsed().as_millis() as i64);
+        let can_discard = matches!(&state.role, Role::Follower(follower)
+            if follower.can_discard(node_id, metadata.leader, &assignment(metadata), since_fetch_ms, max_lag_ms));
+        if !can_discard || metadata.elr().contains(&node_id) || state.rejection.is_some() {
             return;
         }
-        let (topic, partition) = (&self.topic, self.key.index);
-        match self.truncate(&mut state, 0, |log| log.truncate_fully_and_start_at(0, now_ms)) {
-            Ok(()) => {
-                info!(%topic, partition, "this replica lost all of its segment files; replicating the whole log from the leader")
-            }
-            Err(reason) => {
-                warn!(%topic, partition,
-                    "this replica lost all of its segment files, and its log cannot be reset to replicate from the \
-                     leader: {reason}")
-            }
+        let (topic, partition, offset) = (&self.topic, self.key.index, offset.max(state.log.log_start_offset()));
+        let end = state.log.end_after_truncation(offset).map_err(|e| e.to_string());
+        match end.and_then(|end| self.truncate(&mut state, end, |log| log.truncate_to(offset))) {
+            Ok(()) => info!(%topic, partition, offset,
+                "truncated the log at records that cannot be repaired in place; replicating the rest from the leader"),
+            Err(reason) => warn!(%topic, partition, offset,
+                "cannot truncate the log at records that cannot be repaired in place; retrying: {reason}"),
         }
     }
 

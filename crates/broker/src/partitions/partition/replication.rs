@@ -121,13 +121,12 @@ impl Partition {
 
     /// Returns the position for the follower's next fetch, or `None` if it must not fetch now.
     ///
-    /// A replica whose first segment files are missing does not fetch, which keeps it out of the ISR. If it became the
-    /// leader, the other replicas would adopt its log start offset and delete their copies of the missing records.
+    /// An incomplete replica does not fetch, which keeps it from joining the ISR.
     pub(crate) fn next_fetch(&self) -> Option<FetchPosition> {
         let mut state = self.state.lock();
         let Role::Follower(follower) = &state.role else { return None };
         let next = follower.next_fetch(&log_state(&state.log, &state.config));
-        let next = next.filter(|_| state.rejection.is_none() && !self.has_lost_start());
+        let next = next.filter(|_| state.rejection.is_none() && !self.is_incomplete());
         if next.is_some() {
             state.last_fetch_at = Some(Instant::now());
         }
@@ -152,11 +151,12 @@ impl Partition {
             return NextFetch::BackOff;
         }
         let local_log = log_state(&state.log, &state.config);
+        let leader_start = self.confirmed_offsets(response).log_start;
         let State { role, log, .. } = &mut *state;
         let Role::Follower(follower) = role else { return NextFetch::BackOff };
         let mut action = follower.on_fetch_reply(position, response.result, &local_log, |epoch| epoch_end(log, epoch));
         if action == FollowerAction::ListOffsets && response.log_end >= 0 {
-            action = follower.on_out_of_range(position, response.offsets.log_start, response.log_end, &local_log);
+            action = follower.on_out_of_range(position, leader_start, response.log_end, &local_log);
         }
         let is_outdated = matches!(action, FollowerAction::Append { .. })
             && follower.check_outdated(response.clean_offset, &local_log)
@@ -183,6 +183,8 @@ impl Partition {
                 truncated.map(|()| self.report_truncation(to..local_log.end, lost))
             }
             FollowerAction::Reset { at, lost } => {
+                // A log that restarted at a higher offset would lack records that have not been deleted.
+                let at = at.min(self.committed_start());
                 let truncated = self.truncate(&mut state, at, |log| log.truncate_fully_and_start_at(at, now_ms));
                 truncated.map(|()| self.report_truncation(at.max(local_log.start)..local_log.end, lost))
             }
@@ -216,6 +218,12 @@ impl Partition {
                 NextFetch::BackOff
             }
         }
+    }
+
+    /// Returns the leader's offsets, but no higher log start offset than the metadata's. A follower never deletes
+    /// records because of what only the leader's disk claims.
+    fn confirmed_offsets(&self, response: &LeaderResponse<'_>) -> LeaderOffsets {
+        LeaderOffsets { log_start: response.offsets.log_start.min(self.committed_start()), ..response.offsets }
     }
 
     fn append_from_leader(
@@ -269,7 +277,7 @@ impl Partition {
         }
         let local_log = log_state(&state.log, &state.config);
         let Role::Follower(follower) = &mut state.role else { return Ok(()) };
-        let advanced = follower.on_append(response.offsets, &local_log);
+        let advanced = follower.on_append(self.confirmed_offsets(response), &local_log);
         if let Some(log_start) = advanced.log_start {
             state.log.advance_log_start(log_start);
             self.publish_log_start(state);
@@ -315,9 +323,6 @@ impl Partition {
                 self.fail(state, &e.to_string());
             }
             return Err(e.to_string());
-        }
-        if self.lost_before.load(Ordering::Acquire) > end {
-            self.lost_before.store(-1, Ordering::Release);
         }
         let local_log = log_state(&state.log, &state.config);
         (state.append_times, state.uncommitted_appends) = (AppendTimes::default(), VecDeque::new());

@@ -1,7 +1,11 @@
 //! Deletes records from the start of a partition's log, by time and size retention or for a DeleteRecords request.
+//!
+//! The replicas of a replicated partition delete only below the log start offset in the metadata, and the leader
+//! proposes that offset (decision 0044).
 
 use std::sync::atomic::Ordering;
 
+use chronik_metadata::request::ChangeLogStart;
 use chronik_protocol::types::Offset;
 use chronik_storage::RetentionResult;
 use tracing::{error, warn};
@@ -9,10 +13,15 @@ use tracing::{error, warn};
 use super::{Partition, State};
 
 impl Partition {
-    /// Advances the log start offset for DeleteRecords. The new offset is already durable in the metadata log. Blocks
-    /// the calling thread.
+    /// Returns the log start offset in the last applied metadata.
+    pub(crate) fn committed_start(&self) -> Offset {
+        self.committed_start.load(Ordering::Acquire)
+    }
+
+    /// Advances the log start offset to one that is committed in the metadata log. Blocks the calling thread.
     pub(crate) fn advance_log_start(&self, offset: Offset, now_ms: i64) {
         let mut state = self.state.lock();
+        self.committed_start.fetch_max(offset, Ordering::AcqRel);
         if offset > state.log.log_end_offset() && !state.role.is_leader() {
             // This follower's log ends before the new log start offset, so the log is reset to be empty at that offset.
             // Otherwise, if this replica became the leader, it would append new records at offsets that count as
@@ -27,14 +36,31 @@ impl Partition {
     }
 
     pub(super) fn publish_log_start(&self, state: &State) {
+        self.publish_completeness(state);
         let log_start = state.log.log_start_offset();
         if self.log_start.swap(log_start, Ordering::AcqRel) != log_start {
             self.watches.notify();
         }
     }
 
-    /// Deletes the segments that exceed the retention limits or lie below the log start offset. Returns the number of
-    /// bytes freed.
+    /// Returns the change of the metadata's log start offset that retention requires, or `None` if there is none or
+    /// this broker does not lead a replicated partition. Blocks the calling thread.
+    pub(crate) fn log_start_proposal(&self, now_ms: i64) -> Option<ChangeLogStart> {
+        let state = self.state.lock();
+        if !state.has_other_replicas || !state.role.is_leader() || state.rejection.is_some() || self.is_incomplete() {
+            return None;
+        }
+        let (topic_id, partition) = (self.key.topic_id, self.key.index);
+        let offset = state.log.start_after_retention(now_ms, state.role.high_watermark());
+        let offset = offset
+            .inspect_err(|e| error!(topic = %self.topic, partition, "cannot apply retention to the log: {e}"))
+            .ok()?;
+        let leader_epoch = Some(state.role.epoch());
+        (offset > self.committed_start()).then_some(ChangeLogStart { topic_id, partition, offset, leader_epoch })
+    }
+
+    /// Deletes the segments that lie below the log start offset. The only replica of a partition, and a replica on a
+    /// full disk, also delete those that exceed the retention limits. Returns the number of bytes freed.
     pub(crate) fn apply_retention(&self, now_ms: i64) -> u64 {
         let mut freed_bytes = 0;
         // The lock is released between deletions so that appends can proceed. Only segments below the current high
@@ -46,8 +72,8 @@ impl Partition {
         freed_bytes
     }
 
-    /// Deletes the next group of segments below offset `end` that exceed the retention limits or lie below the log
-    /// start offset. Returns `None` if no segment was deleted.
+    /// Deletes the next group of segments below offset `end` for [`Partition::apply_retention`]. Returns `None` if no
+    /// segment was deleted.
     pub(super) fn retention_step(&self, now_ms: i64, end: Offset) -> Option<RetentionResult> {
         let mut state = self.state.lock();
         if state.rejection.is_some() {
@@ -68,11 +94,19 @@ impl Partition {
     }
 
     fn delete_expired_segments(&self, state: &mut State, now_ms: i64, end: Offset) -> Result<RetentionResult, String> {
-        if state.log.is_retention_due(now_ms, end).map_err(|e| e.to_string())? {
+        // A node with a full disk cannot wait for the metadata, because it may be unable to store a new entry.
+        let applies_limits = !state.has_other_replicas || (self.dir.health().is_full() && !self.has_corruption());
+        let is_due = match applies_limits {
+            true => state.log.is_retention_due(now_ms, end).map_err(|e| e.to_string())?,
+            false => state.log.segments_below_start() > 0,
+        };
+        if is_due {
             self.mark_unclean(state).map_err(|e| e.to_string())?;
         }
         state.log.trim_memory(now_ms).map_err(|e| e.to_string())?;
-        state.log.apply_retention(now_ms, end).map_err(|e| e.to_string())
+        let deleted =
+            if applies_limits { state.log.apply_retention(now_ms, end) } else { state.log.delete_below_start(now_ms) };
+        deleted.map_err(|e| e.to_string())
     }
 
     /// Returns the wall-clock time in milliseconds at which the oldest segment expires. Returns `None` if that segment

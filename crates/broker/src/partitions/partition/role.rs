@@ -100,6 +100,8 @@ impl Partition {
     fn change_role(&self, state: &mut State, node_id: BrokerId, metadata: &chronik_metadata::Partition, now_ms: i64) {
         let high_watermark = state.role.high_watermark();
         state.role = Role::new(node_id, metadata, &mut state.log, high_watermark, &state.config, now_ms);
+        // Every change of the replica set starts a new leader epoch.
+        (state.has_other_replicas, state.last_fetch_at) = (metadata.replicas() != [node_id], None);
         self.publish_removal_offset(state);
         self.is_leader.store(state.role.is_leader(), Ordering::Release);
         self.leader_epoch.store(state.role.epoch(), Ordering::Release);

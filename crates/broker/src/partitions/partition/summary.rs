@@ -12,7 +12,7 @@ impl Partition {
     /// Returns whether this replica must leave the ISR and lose elections, because it is known to lack records. Does
     /// not take the state lock.
     pub(crate) fn is_ineligible(&self) -> bool {
-        self.has_lost_start() && !is_injected(Fault::IncompleteReplicaLeads)
+        self.is_incomplete() && !is_injected(Fault::IncompleteReplicaLeads)
     }
 
     /// Flushes the log of a partition that has no leader in `leader_epoch`, and describes it. `trust` applies unless

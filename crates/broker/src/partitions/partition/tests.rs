@@ -18,9 +18,10 @@ use chronik_metadata::{Image, Record};
 use chronik_protocol::Uuid;
 use chronik_protocol::batch::HEADER_LEN;
 use chronik_protocol::builder::BatchBuilder;
+use chronik_protocol::error::ErrorCode;
 use chronik_protocol::validate::ValidatedBatch;
-use chronik_replication::{Acks, EpochEnd, FetchPosition, FetchReply, LeaderOffsets};
-use chronik_storage::{CheckpointedOffsets, FileCache, LastShutdown};
+use chronik_replication::{Acks, EpochEnd, FetchReply, LeaderOffsets, RepairVerdict};
+use chronik_storage::{CheckpointedOffsets, FileCache, LastShutdown, ReplicaOptions};
 use tokio::sync::oneshot::error::TryRecvError;
 
 use super::append::Appended;
@@ -96,10 +97,43 @@ impl Fixture {
             config: config(mode),
             metadata: &metadata,
             high_watermark: 0,
-            lost_before: -1,
         };
         let partition = Partition::new(params, 1, 0, checkpoints, dir, Arc::default());
         Fixture { partition: Arc::new(partition), syncs, disk }
+    }
+
+    /// Returns a leader of a replicated partition with one segment for each of the offsets 0, 1 and 2, which was
+    /// reopened after `damage` changed the segment file of `offset`.
+    fn damaged(offset: Offset, damage: fn(&SimDisk, &Path)) -> Self {
+        let Fixture { partition: old, syncs, disk } = Fixture::with_three_segments();
+        let path = Path::new(DIR).join("t-0");
+        assert!(old.close());
+        damage(&disk, &path.join(format!("{offset:020}.log")));
+        let files = FileCache::new(Arc::new(disk.clone()), BlockPool::default());
+        let replica = Some(ReplicaOptions { log_start_offset: 0, is_compacted: false });
+        let options = LogOptions { replica, ..LogOptions::default() };
+        let checkpointed = CheckpointedOffsets { log_start_offset: 0, recovery_point: 3 };
+        let (log, _) = Log::open_in(&files, path, old.key.topic_id, options, checkpointed, LastShutdown::Clean, 0)
+            .expect("the damaged log opens");
+        let (key, topic, metadata) = (old.key, old.topic.clone(), &led_by(1, 0));
+        let params =
+            PartitionParams { key, opened_at: 0, topic, log, config: config("async"), metadata, high_watermark: 3 };
+        let partition = Partition::new(params, 1, 0, old.checkpoints.clone(), old.dir.clone(), Arc::default());
+        Fixture { partition: Arc::new(partition), syncs, disk }
+    }
+
+    fn with_three_segments() -> Self {
+        let fixture = Fixture::new("async");
+        fixture.partition.set_config(config("async"), LogOptions { segment_bytes: 100, ..LogOptions::default() });
+        (0..3).for_each(|sequence| drop(fixture.append(sequence)));
+        fixture
+    }
+
+    /// Overwrites the first corrupt range with the batch at `offset` of an intact replica.
+    fn repair(&self, offset: Offset) {
+        let intact = Fixture::with_three_segments();
+        let batch = intact.partition.reader.read(offset, 1, true, 3).expect("the batch is readable");
+        assert_eq!(self.partition.repair(&self.partition.ranges_to_repair()[0], &batch, 0), Some(true));
     }
 
     fn set_flush_mode(&self, mode: &str) {
@@ -144,54 +178,94 @@ fn config(mode: &str) -> Arc<TopicConfig> {
     Arc::new(TopicConfig::resolve(&Settings::defaults(), [("flush.mode", mode)].into_iter()))
 }
 
-#[test]
-fn follower_that_lost_all_segments_fetches_only_after_reset() {
-    let fixture = Fixture::new("async");
-    fixture.partition.state.lock().log.truncate_fully_and_start_at(5, 0).expect("the log restarts at offset 5");
-    fixture.partition.publish_log_start(&fixture.partition.state.lock());
-    fixture.partition.lost_before.store(5, Ordering::Release);
-    let try_reset = |metadata: &chronik_metadata::Partition| fixture.partition.maybe_reset_log(1, metadata, 1_000, 0);
-    try_reset(&led_by(1, 0));
-    assert!(fixture.partition.has_lost_start(), "a leader must not reset its log");
-    fixture.partition.apply_metadata(1, &led_by(2, 1), 0);
-    assert_eq!(fixture.partition.next_fetch(), None);
-    try_reset(&led_by(2, 1));
-    assert!(!fixture.partition.has_corruption());
-    assert_eq!(fixture.partition.next_fetch().map(|next| next.offset), Some(0));
+fn delete_file(disk: &SimDisk, path: &Path) {
+    disk.remove_file(path).expect("the file exists");
 }
 
 #[test]
-fn follower_that_lost_first_segments_neither_resets_nor_fetches() {
-    let fixture = Fixture::new("async");
-    fixture.append(0);
-    fixture.partition.lost_before.store(0, Ordering::Release);
-    fixture.partition.apply_metadata(1, &led_by(2, 1), 0);
-    fixture.partition.maybe_reset_log(1, &led_by(2, 1), 1_000, 0);
-    assert_eq!(fixture.partition.offsets().log_end, 1);
-    assert_eq!(fixture.partition.next_fetch(), None);
-    fixture.partition.advance_log_start(1, 0);
-    assert!(
-        fixture.partition.next_fetch().is_some(),
-        "fetching resumes once the log start offset passes the lost records"
-    );
+fn replica_that_lost_a_segment_is_incomplete_until_it_is_repaired() {
+    for offset in 0..3 {
+        let fixture = Fixture::damaged(offset, delete_file);
+        let partition = &fixture.partition;
+        partition.apply_metadata(1, &led_by(2, 1), 0);
+        assert!(partition.is_incomplete() && partition.next_fetch().is_none(), "segment {offset}");
+        assert_eq!((partition.offsets().log_start, partition.offsets().log_end), (0, 3));
+        fixture.repair(offset);
+        assert!(!partition.is_incomplete() && partition.next_fetch().is_some(), "segment {offset}");
+    }
 }
 
 #[test]
-fn leader_detects_follower_that_has_its_lost_records() {
-    let fixture = Fixture::new("async");
-    fixture.partition.state.lock().log.truncate_fully_and_start_at(5, 0).expect("the log restarts at offset 5");
-    fixture.partition.publish_log_start(&fixture.partition.state.lock());
-    let has_lost_records = |log_start, offset| {
-        let position = FetchPosition { leader_epoch: 0, offset, last_fetched_epoch: 0, log_start };
-        fixture.partition.follower_has_lost_records(&position)
+fn records_that_are_deleted_or_lost_everywhere_do_not_make_a_replica_incomplete() {
+    let deleted = Fixture::damaged(0, delete_file).partition;
+    deleted.advance_log_start(1, 0);
+    assert!(!deleted.is_incomplete());
+
+    let lost = Fixture::damaged(0, delete_file).partition;
+    lost.mark_unrepairable(lost.reader.corrupt_ranges()[0], RepairVerdict::Lost);
+    assert!(!lost.is_incomplete() && !lost.is_repairable());
+}
+
+#[test]
+fn replica_is_rebuilt_only_as_a_follower() {
+    for offset in 0..3 {
+        let partition = Fixture::damaged(offset, delete_file).partition;
+        partition.mark_unrepairable(partition.reader.corrupt_ranges()[0], RepairVerdict::Rebuild);
+        assert_eq!(partition.rebuild_offset(), Some(offset));
+        assert_eq!(partition.next_intact_offset(offset), Some(offset + 1).filter(|next| *next < 3));
+        partition.maybe_rebuild(offset, 1, &led_by(1, 0), 1_000);
+        assert!(partition.is_incomplete() && partition.offsets().log_end == 3, "a leader must keep its records");
+        partition.apply_metadata(1, &led_by(2, 1), 0);
+        partition.maybe_rebuild(offset, 1, &led_by(2, 1), 1_000);
+        assert!(!partition.is_incomplete() && !partition.has_corruption());
+        assert_eq!(partition.next_fetch().map(|next| next.offset), Some(offset));
+    }
+}
+
+/// Recovery cannot read the producer's last batch, so a retry of that batch looks like a new one.
+#[test]
+fn idempotent_producer_waits_until_its_corrupt_batch_is_repaired() {
+    const PRODUCER_ID_END: usize = 50;
+    let flip = |disk: &SimDisk, path: &Path| {
+        disk.corrupt(path, |bytes| bytes[PRODUCER_ID_END] ^= 1).expect("the file exists");
     };
-    assert!(!has_lost_records(0, 5), "records deleted by retention do not count as lost");
-    fixture.partition.lost_before.store(5, Ordering::Release);
-    assert!(has_lost_records(0, 5) && has_lost_records(0, 4) && has_lost_records(4, 7));
-    assert!(
-        !has_lost_records(0, 0) && !has_lost_records(5, 5) && !has_lost_records(5, 9),
-        "these followers have no records below the leader's log start offset"
-    );
+    let fixture = Fixture::damaged(2, flip);
+    assert!(matches!(fixture.try_append(2), Err(ProduceError::Repairing)));
+    fixture.repair(2);
+    assert_eq!((fixture.append(2).base_offset, fixture.partition.offsets().log_end), (2, 3));
+}
+
+#[test]
+fn follower_adopts_only_the_log_start_offset_in_the_metadata() {
+    let partition = Fixture::with_three_segments().partition;
+    partition.apply_metadata(1, &led_by(2, 1), 0);
+    for result in [FetchReply::Records { first: None }, FetchReply::Failed(ErrorCode::OffsetOutOfRange)] {
+        let position = partition.next_fetch().expect("the follower can fetch");
+        let offsets = LeaderOffsets { log_start: 5, high_watermark: 9 };
+        let response = LeaderResponse { result, records: &[], offsets, log_end: 9, is_complete: true };
+        partition.apply_leader_response(&position, &response, 0);
+        assert_eq!((partition.offsets().log_start, partition.offsets().log_end), (0, 3), "{result:?}");
+    }
+}
+
+#[test]
+fn replicated_partition_deletes_expired_records_after_the_new_start_is_committed() {
+    let partition = Fixture::with_three_segments().partition;
+    let now_ms = LogOptions::default().retention_ms + 1;
+    assert_eq!(partition.apply_retention(now_ms), 0);
+    let proposal = partition.log_start_proposal(now_ms).expect("all records have expired");
+    assert_eq!((proposal.offset, proposal.leader_epoch), (3, Some(0)));
+    partition.advance_log_start(3, 0);
+    assert!(partition.apply_retention(0) > 0);
+    assert_eq!((partition.size_bytes(), partition.log_start_proposal(now_ms)), (0, None));
+}
+
+#[test]
+fn replica_on_a_full_disk_applies_retention_without_the_controller() {
+    let partition = Fixture::with_three_segments().partition;
+    partition.dir.record_disk_full(0);
+    assert!(partition.apply_retention(LogOptions::default().retention_ms + 1) > 0);
+    assert_eq!(partition.log_start_proposal(0).map(|proposal| proposal.offset), Some(3));
 }
 
 #[test]
@@ -269,6 +343,7 @@ fn watchers_are_notified_of_every_fetch_visible_change() {
 #[test]
 fn retention_leaves_concurrent_appends_for_the_next_run() {
     let fixture = Fixture::new("async");
+    fixture.partition.state.lock().has_other_replicas = false;
     let now_ms = LogOptions::default().retention_ms + 1;
     fixture.append(0);
     let end = fixture.partition.offsets().high_watermark;

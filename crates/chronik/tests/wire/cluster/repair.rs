@@ -361,21 +361,8 @@ fn replica_that_lost_all_records_refetches_them() {
     nodes.start_one(1);
     topic.await_identical_replicas(&nodes, &expected);
 
-    // A replica that lost only its first segment keeps its remaining records and does not refetch the lost ones. It
-    // stays out of the ISR until an operator deletes its partition directory, which makes it refetch the whole log.
     topic.crash(&mut nodes, 2);
     fs::remove_file(&topic.segments(&nodes, 2)[0]).expect("path should be removable");
-    let remaining = topic.contents(&nodes, 2);
-    nodes.start_one(2);
-    topic.assert_stable(&nodes, 2, 2, &remaining);
-    assert!(nodes.log(2).contains("segment files are missing: this replica has lost the records before"));
-    // After a restart, the replica still knows that it lost its first segment and stays out of the ISR.
-    topic.crash(&mut nodes, 2);
-    nodes.start_one(2);
-    topic.assert_stable(&nodes, 2, 2, &remaining);
-    topic.read(&nodes);
-    topic.crash(&mut nodes, 2);
-    fs::remove_dir_all(nodes.log_dir(2, topic.name, 0)).expect("path should be removable");
     nodes.start_one(2);
     topic.await_identical_replicas(&nodes, &expected);
 
@@ -483,8 +470,8 @@ fn data_lost_by_crashed_leader_is_not_truncated_on_followers() {
     topic.await_identical_replicas(&nodes, &expected);
 }
 
-/// The last ISR member has lost its first segment, but it alone has the newest record, so it becomes the leader. The
-/// follower must not delete its own copy of the lost records.
+/// The last ISR member has lost its first segment. The follower, which is not in the ISR, must not delete its own copy
+/// of those records, and supplies them for the repair.
 #[test]
 fn leader_missing_first_segment_does_not_delete_follower_data() {
     let mut nodes = Nodes::start(3, FAST_RETENTION);
@@ -504,13 +491,8 @@ fn leader_missing_first_segment_does_not_delete_follower_data() {
     nodes.kill(leader);
     fs::remove_file(&topic.segments(&nodes, leader)[0]).expect("path should be removable");
     nodes.start_one(leader);
-    for _ in 0..2 {
-        nodes.start_one(follower);
-        assert_eq!(topic.leader(&nodes), leader);
-        topic.assert_stable(&nodes, 1, follower, &expected);
-        // The second iteration checks that the leader still knows after a restart that it lost its first segment.
-        nodes.kill(follower);
-        nodes.kill(leader);
-        nodes.start_one(leader);
-    }
+    nodes.start_one(follower);
+    topic.read(&nodes);
+    topic.assert_stable(&nodes, 2, follower, &expected);
+    assert!(topic.contents(&nodes, leader) == expected, "the lost segment was not restored");
 }

@@ -9,6 +9,7 @@ mod administration;
 mod bootstrap;
 mod cluster;
 mod consumer_groups;
+mod damaged_replicas;
 mod disk_failures;
 mod duplicate_entries;
 mod elections;
