@@ -99,6 +99,10 @@ pub(crate) fn start(broker: &Arc<MaintenanceContext>) {
     schedule_blocking(broker, Pool::Background, scan_lock.clone(), checkpoint_interval, |broker| {
         broker.partitions.checkpoint()
     });
+    let high_watermark_interval = Duration::from_millis(broker.settings.config().high_watermark_checkpoint_interval_ms);
+    schedule_blocking(broker, Pool::Background, Arc::default(), high_watermark_interval, |broker| {
+        broker.partitions.checkpoint_high_watermarks()
+    });
     schedule_blocking(broker, Pool::Blocking, Arc::default(), WINDOW, |broker| broker.metrics.rotate_window());
     let shared = broker.clone();
     let cleaner_loop = async move {

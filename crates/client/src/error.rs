@@ -120,11 +120,12 @@ impl ApiError {
     /// Returns whether the error is transient, such as a leader change or a network failure, so that a retry may
     /// succeed.
     pub fn is_retriable(&self) -> bool {
-        const RETRIABLE: [ErrorCode; 10] = [
+        const RETRIABLE: [ErrorCode; 11] = [
             ErrorCode::UnknownTopicOrPartition,
             ErrorCode::UnknownTopicId,
             ErrorCode::LeaderNotAvailable,
             ErrorCode::NotLeaderOrFollower,
+            ErrorCode::OffsetNotAvailable,
             ErrorCode::FencedLeaderEpoch,
             ErrorCode::UnknownLeaderEpoch,
             ErrorCode::InconsistentTopicId,

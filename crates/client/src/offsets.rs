@@ -67,6 +67,7 @@ impl Client {
             let is_leader_error = |e: &ApiError| {
                 e.is(ErrorCode::NotLeaderOrFollower)
                     || e.is(ErrorCode::LeaderNotAvailable)
+                    || e.is(ErrorCode::OffsetNotAvailable)
                     || e.is(ErrorCode::UnknownLeaderEpoch)
             };
             let should_retry = results.iter().any(|(_, _, result)| result.as_ref().is_err_and(is_leader_error));

@@ -142,6 +142,8 @@ pub struct BrokerConfig {
     pub unclean_recovery_timeout_ms: Option<u64>,
     /// `metadata.log.max.record.bytes.between.snapshots`
     pub metadata_snapshot_bytes: u64,
+    /// `replica.high.watermark.checkpoint.interval.ms`, which is at least 1.
+    pub high_watermark_checkpoint_interval_ms: u64,
     /// `replica.lag.time.max.ms`
     pub replica_lag_time_max_ms: i64,
     /// Whether `replica.selector.class` lets a consumer that sets `client.rack` fetch from a replica in its rack
@@ -299,6 +301,10 @@ impl BrokerConfig {
             leader_balance_interval_ms: settings
                 .bool("auto.leader.rebalance.enable")
                 .then(|| get_u64(settings, "leader.imbalance.check.interval.seconds") * 1_000),
+            high_watermark_checkpoint_interval_ms: settings
+                .long("replica.high.watermark.checkpoint.interval.ms")
+                .max(1)
+                .unsigned_abs(),
             replica_lag_time_max_ms: settings.long("replica.lag.time.max.ms").max(1),
             reads_from_nearest_replica: reads_from_nearest_replica(settings)?,
             metadata_read_quorum: settings.bool("metadata.read.quorum"),

@@ -29,11 +29,15 @@ pub enum Fault {
     /// A replica that lost its first segments starts its log after them, and as the leader makes its followers adopt
     /// that log start offset.
     LocalLogStartTrusted,
+    /// ListOffsets and DeleteRecords use the offsets of a former leader, or the outdated high watermark of a new one.
+    LatestOffsetUnconfirmed,
+    /// OffsetFetch responds from the local metadata, even if it lacks acknowledged commits.
+    CommittedOffsetUnconfirmed,
 }
 
 impl Fault {
     /// All faults that can be injected.
-    pub const ALL: [Fault; 9] = [
+    pub const ALL: [Fault; 11] = [
         Fault::ProducersUnknownToNewLeader,
         Fault::DeletedTopicLogReused,
         Fault::ElectionIgnoresLogs,
@@ -43,6 +47,8 @@ impl Fault {
         Fault::LossyVoterVotes,
         Fault::ReplicaLossUnnoticed,
         Fault::LocalLogStartTrusted,
+        Fault::LatestOffsetUnconfirmed,
+        Fault::CommittedOffsetUnconfirmed,
     ];
 }
 

@@ -105,6 +105,8 @@ pub struct Leader {
     /// The log end offset at the start of this epoch. A follower that has not reached it may lack records that earlier
     /// leaders acknowledged.
     pub(crate) epoch_start: Offset,
+    /// An offset that the high watermark of no earlier leader has exceeded. Never greater than `epoch_start`.
+    earlier_high_watermark_bound: Offset,
     /// The log end offset.
     pub(crate) log_end: Offset,
     /// The offset below which the leader has flushed all records. Never greater than `log_end`.
@@ -137,6 +139,7 @@ impl Leader {
             id,
             epoch: assignment.leader_epoch,
             epoch_start: log.end,
+            earlier_high_watermark_bound: log.end,
             log_end: log.end,
             flushed: log.flushed,
             high_watermark: log.clamp_offset(high_watermark),
@@ -148,6 +151,20 @@ impl Leader {
         };
         leader.maybe_advance_high_watermark();
         leader
+    }
+
+    /// Records that this replica was also the leader before, as `previous`, whose high watermark it has kept. If the
+    /// epochs are consecutive, no other leader can have advanced the high watermark in between.
+    pub fn continue_from(&mut self, previous: &Leader) {
+        if previous.epoch.checked_add(1) == Some(self.epoch) {
+            self.earlier_high_watermark_bound = previous.earlier_high_watermark_bound.min(self.epoch_start);
+        }
+    }
+
+    /// Returns the offset that the high watermark must reach before it may be reported as the latest offset (KIP-207).
+    /// Below that offset, an earlier leader may have reported a higher one.
+    pub fn earlier_high_watermark_bound(&self) -> Offset {
+        self.earlier_high_watermark_bound
     }
 
     /// Returns the leader epoch.

@@ -276,7 +276,7 @@ impl Api {
                 allowed!(call, group, |cx, request| group::offset_commit::handle(cx, request).await)
             }
             RequestBody::OffsetFetch(request) => {
-                allowed!(call, group, |cx, request| group::offset_fetch::handle(cx, request))
+                allowed!(call, group, |cx, request| group::offset_fetch::handle(cx, request).await)
             }
             RequestBody::OffsetDelete(request) => {
                 audited!(call, group, |cx, request| group::offset_delete::handle(cx, request))

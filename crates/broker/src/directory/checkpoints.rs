@@ -191,6 +191,13 @@ impl Checkpoints {
         written
     }
 
+    /// Writes only the high watermark checkpoint durably.
+    pub(crate) fn write_high_watermarks(&self) -> io::Result<()> {
+        let _writing = self.write_lock.lock();
+        let offsets = self.entries.lock().high_watermark.clone();
+        checkpoint::write_offsets(&**self.dir.disk(), &self.dir.path().join(checkpoint::HIGH_WATERMARK), &offsets)
+    }
+
     fn write_files(&self, entries: &Entries) -> io::Result<()> {
         let write = |name, offsets| checkpoint::write_offsets(&**self.dir.disk(), &self.dir.path().join(name), offsets);
         write(checkpoint::RECOVERY_POINT, &entries.recovery_point)?;

@@ -49,7 +49,7 @@ pub(super) struct PartitionRow {
     pub(super) preferred: bool,
     pub(super) replicas: usize,
     pub(super) in_sync: usize,
-    /// The log start offset and high watermark, or `None` if this broker is not the leader.
+    /// The log start offset and high watermark, or `None` unless this broker leads with a current high watermark.
     pub(super) bounds: Option<(Offset, Offset)>,
     /// The log size in bytes, or `None` if it cannot be determined.
     pub(super) bytes: Option<u64>,
@@ -65,7 +65,7 @@ pub(super) struct OffsetRow {
     pub(super) topic: Arc<str>,
     pub(super) index: PartitionId,
     pub(super) offset: Offset,
-    /// The consumer lag in offsets, or `None` if this broker does not lead the partition.
+    /// The consumer lag in offsets, or `None` unless this broker leads with a current high watermark.
     pub(super) lag: Option<i64>,
     /// Seconds since the oldest unconsumed record was appended. It is 0 if there is no lag and `None` if it was not
     /// looked up.

@@ -8,7 +8,7 @@ use parking_lot::RwLock;
 use tracing::{error, warn};
 
 use super::open_partitions::OpenPartitions;
-use super::{Partition, Partitions};
+use super::{ListedOffsets, Partition, Partitions};
 use crate::topics::META;
 
 /// Guard that, when dropped, clears the mark that a partition's log is being closed. After a panic, the partition is
@@ -46,6 +46,26 @@ impl Partitions {
         }
         self.update_metadata_checkpoint();
         self.write_checkpoints();
+    }
+
+    /// Writes the high watermark checkpoint if the high watermark of a replicated partition has advanced. A partition
+    /// with one replica needs no entry, because its log determines the high watermark. Blocks the calling thread.
+    pub(crate) fn checkpoint_high_watermarks(&self) {
+        let (image, mut has_advanced) = (self.controller.image(), false);
+        for partition in self.all_open() {
+            let metadata = image.partition(partition.key.topic_id, partition.key.index);
+            has_advanced |=
+                metadata.is_some_and(|metadata| metadata.replicas().len() > 1) && partition.checkpoint_high_watermark();
+        }
+        if !has_advanced || self.is_stopping() || !self.dir.check_in_place() || self.dir.has_failed() {
+            return;
+        }
+        match self.checkpoints.write_high_watermarks() {
+            Ok(()) => {}
+            // The entries remain marked as changed, so the next full checkpoint writes them or reports the error.
+            Err(e) if is_resource_exhausted(&e) => {}
+            Err(e) => self.dir.fail(&format!("cannot write the high watermark checkpoint: {e}")),
+        }
     }
 
     fn write_checkpoints(&self) {
@@ -86,6 +106,12 @@ impl Partitions {
             || self.needs_compaction(partition)
             || partition.is_incomplete()
         {
+            return false;
+        }
+        // A leader with uncommitted records also stays open, because reopening would make its latest offset
+        // unavailable until they are committed.
+        let ListedOffsets { offsets, is_current } = partition.listed_offsets();
+        if is_current && offsets.high_watermark < offsets.log_end {
             return false;
         }
         // Before an idle log is closed, retention and the flush run without the `opening` lock, so that opening other

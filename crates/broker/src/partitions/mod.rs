@@ -55,7 +55,9 @@ use crate::settings::LiveSettings;
 use crate::topics::ResolvedTopic;
 
 pub(crate) use self::compaction::LogCleaner;
-pub(crate) use self::partition::{LeaderResponse, NextFetch, Offsets, Partition, ProduceError, batch_headers};
+pub(crate) use self::partition::{
+    LeaderResponse, ListedOffsets, NextFetch, Offsets, Partition, ProduceError, batch_headers,
+};
 pub(crate) use self::produce_rules::produce_rules;
 #[cfg(test)]
 pub(crate) use self::purgatory::Watches;
@@ -287,16 +289,19 @@ impl Partitions {
         self.open.read().get(&PartitionKey { topic_id, index }).cloned()
     }
 
-    /// Returns the log start offset and high watermark of a partition, or `None` if this broker does not lead it. A
-    /// closed log is not opened: its checkpointed log start offset and recovery point are returned instead.
+    /// Returns the log start offset and high watermark of a partition, or `None` if this broker does not lead it or the
+    /// high watermark is not current. A closed log is not opened: its checkpointed offsets are returned instead.
     pub(crate) fn offset_range(&self, topic: &Topic, index: PartitionId) -> Option<(Offset, Offset)> {
-        topic.partition(index).filter(|metadata| metadata.leader == self.settings.node_id())?;
+        let metadata = topic.partition(index).filter(|metadata| metadata.leader == self.settings.node_id())?;
         if let Some(open) = self.get_if_open(topic.id, index) {
-            let offsets = open.offsets();
-            return Some((offsets.log_start, offsets.high_watermark));
+            let ListedOffsets { offsets, is_current } = open.listed_offsets();
+            return is_current.then_some((offsets.log_start, offsets.high_watermark));
         }
         let checkpointed = self.checkpoints.get(topic.name(), index);
-        Some((checkpointed.log_start_offset, checkpointed.recovery_point.max(checkpointed.log_start_offset)))
+        let is_committed = metadata.replicas().len() == 1
+            || self.checkpoints.high_watermark(topic.name(), index) >= checkpointed.recovery_point;
+        let end = checkpointed.recovery_point.max(checkpointed.log_start_offset);
+        is_committed.then_some((checkpointed.log_start_offset, end))
     }
 
     /// Returns the size of a partition's log in bytes without opening the log. The first call for a closed log blocks

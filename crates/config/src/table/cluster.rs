@@ -160,7 +160,8 @@ pub(super) const KEYS: &[Key] = &[
     broker("replica.fetch.wait.max.ms", Int, Some("500"), Any, High, ReadOnly,
         "How long a leader can wait for new data before it responds to a follower's fetch.").is(Supported),
     broker("replica.high.watermark.checkpoint.interval.ms", Long, Some("5000"), Any, High, ReadOnly,
-        "How often high watermarks are checkpointed to disk."),
+        "How often the high watermarks of replicated partitions are checkpointed to disk, if they have \
+         changed.").is(Supported),
     broker("replica.lag.time.max.ms", Long, Some("30000"), Any, High, ReadOnly,
         "How long a follower can go without catching up to the leader before it is removed from the \
          ISR.").is(Supported),

@@ -26,8 +26,9 @@ use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_storage::LogReader;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
+use super::barriers::Barriers;
 use super::inbox::{Queues, Submission};
 use crate::lane::Lane;
 use crate::log::{BarrierError, MetadataLog, ProposeError};
@@ -38,9 +39,6 @@ const CONTROLLER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay between attempts to reach the controller. Polling is needed because a failed controller is not reported
 /// until it times out.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-/// The maximum time that a linearizable read waits for a majority of voters to confirm the commit offset and for the
-/// local metadata image to reach it.
-const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum encoded size in bytes of one administrative request, and of all that a node has outstanding together.
 const MAX_ADMIN_BYTES: usize = 8 << 20;
 /// The size that a small administrative request counts as, which limits a node to 64 outstanding requests.
@@ -215,13 +213,19 @@ pub struct ControllerHandle {
     /// The bytes of administrative requests that this node may still submit before it has to wait.
     admin_bytes: Arc<Semaphore>,
     status_queries: Arc<Semaphore>,
+    barriers: Barriers,
     log: Arc<dyn MetadataLog>,
 }
 
 impl ControllerHandle {
-    pub(crate) fn new(queues: Queues, urgent: mpsc::Sender<UrgentMessage>, log: Arc<dyn MetadataLog>) -> Self {
+    pub(crate) fn new(
+        queues: Queues,
+        urgent: mpsc::Sender<UrgentMessage>,
+        barriers: Barriers,
+        log: Arc<dyn MetadataLog>,
+    ) -> Self {
         let [admin_bytes, status_queries] = [MAX_ADMIN_BYTES, MAX_STATUS_QUERIES].map(Semaphore::new).map(Arc::new);
-        ControllerHandle { queues: Arc::new(queues), urgent, admin_bytes, status_queries, log }
+        ControllerHandle { queues: Arc::new(queues), urgent, admin_bytes, status_queries, barriers, log }
     }
 
     /// Returns the replication status of each quorum member from the active controller. The list is empty on a
@@ -327,13 +331,14 @@ impl ControllerHandle {
     }
 
     /// Waits until the local metadata image contains every change that was acknowledged on any node before this call.
+    /// Concurrent calls share one round trip to the voters.
     ///
     /// # Errors
     ///
     /// Returns [`BarrierError::NoController`] if no controller is known, and [`BarrierError::TimedOut`] after 5
     /// seconds.
     pub async fn catch_up(&self) -> Result<(), BarrierError> {
-        timeout(READ_BARRIER_TIMEOUT, self.log.read_barrier()).await.unwrap_or(Err(BarrierError::TimedOut)).map(drop)
+        self.barriers.wait().await
     }
 
     /// Returns the metadata log.

@@ -1,6 +1,7 @@
 //! The controller task, which runs the controller's state machine on the leader of the metadata log, and the handle
 //! through which any node sends requests to it.
 
+mod barriers;
 mod brokers;
 mod forward;
 mod handle;

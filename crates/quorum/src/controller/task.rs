@@ -14,6 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
+use super::barriers::Barriers;
 use super::forward::{self, Forward, ForwardedRequest};
 use super::handle::{ControllerHandle, ControllerOptions, RequestOrigin, SubmitError, UrgentMessage};
 use super::inbox::{self, Inbox, Submission};
@@ -62,7 +63,8 @@ pub fn run_controller(
         first_activation: Some(activation_sender),
     };
     tasks.spawn_control(Box::pin(controller.run()));
-    (ControllerHandle::new(queues, urgent_sender, log), first_activation)
+    let barriers = Barriers::start(&*tasks, Arc::clone(&log));
+    (ControllerHandle::new(queues, urgent_sender, barriers, log), first_activation)
 }
 
 /// The reason that the controller task stopped running as the active controller or as a standby.

@@ -385,3 +385,17 @@ fn follower_joins_isr_only_after_reaching_leader_log_start() {
     assert!(!fetch_with(9));
     assert!(fetch_with(10));
 }
+
+#[test]
+fn only_a_consecutive_epoch_of_the_same_leader_keeps_its_high_watermark_current() {
+    let mut previous = new_leader(2, &[1], 20, 12, 2);
+    assert_eq!((previous.high_watermark(), previous.earlier_high_watermark_bound()), (12, 20));
+    write(&mut previous, 30);
+    let log = LogState { start: 0, end: 30, flushed: 30, last_epoch: EPOCH };
+    let bound_in = |leader_epoch| {
+        let mut leader = Leader::new(1, &Assignment { leader_epoch, ..assignment(1, &[1, 2], &[1]) }, &log, 12, 2, 0);
+        leader.continue_from(&previous);
+        leader.earlier_high_watermark_bound()
+    };
+    assert_eq!([EPOCH + 1, EPOCH + 2].map(bound_in), [20, 30]);
+}

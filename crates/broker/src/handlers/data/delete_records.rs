@@ -13,8 +13,8 @@ use chronik_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use tracing::warn;
 
 use super::Context;
-use super::leadership::{Leadership, confirm_leadership};
-use crate::partitions::{Partition, Partitions};
+use super::leadership::{Leadership, confirmed_offsets};
+use crate::partitions::{ListedOffsets, Partition, Partitions};
 use crate::reconciler::Stage;
 use crate::topics::{self, ResolvedTopic};
 
@@ -69,24 +69,19 @@ async fn delete(
     if policy.compact && !policy.delete {
         return Err(ErrorCode::PolicyViolation);
     }
-    // The leader epoch is read before the partition's offsets, so the controller rejects the deletion if leadership
-    // changes in between.
-    let leader_epoch = Some(partition.offsets().leader_epoch);
-    let offsets = partition.offsets();
-    let offset = if offset == HIGH_WATERMARK { offsets.high_watermark } else { offset };
+    let ListedOffsets { offsets, is_current } = confirmed_offsets(cx.broker, &partition, leadership).await?;
+    let deletes_all = offset == HIGH_WATERMARK;
+    let offset = if deletes_all { offsets.high_watermark } else { offset };
     if offset < 0 || offset > offsets.high_watermark {
-        let leadership = match leadership {
-            Some(leadership) => leadership,
-            None => leadership.insert(confirm_leadership(cx.broker).await),
-        };
-        let leads = leadership.leads(partition.key, offsets.leader_epoch);
-        return Err(if leads { ErrorCode::OffsetOutOfRange } else { ErrorCode::NotLeaderOrFollower });
+        let may_be_committed = !is_current && (0..=offsets.log_end).contains(&offset);
+        return Err(if may_be_committed { ErrorCode::LeaderNotAvailable } else { ErrorCode::OffsetOutOfRange });
     }
     if offset > offsets.log_start {
         if let Some(error) = *controller_error {
             return Err(error);
         }
-        let request = ChangeLogStart { topic_id, partition: index, offset, leader_epoch };
+        // The controller rejects the deletion if leadership has changed since the offsets were read.
+        let request = ChangeLogStart { topic_id, partition: index, offset, leader_epoch: Some(offsets.leader_epoch) };
         match cx.broker.controller.change_log_start(request).await {
             Ok(Ok(_)) => {}
             Ok(Err(e)) => return Err(e.code()),
@@ -96,7 +91,9 @@ async fn delete(
             }
         }
     }
-    Ok(partition)
+    // More records may be committed than this leader knows, so the client must retry. The known ones are deleted
+    // anyway, because the followers may need that disk space to catch up.
+    if deletes_all && !is_current { Err(ErrorCode::LeaderNotAvailable) } else { Ok(partition) }
 }
 
 async fn find(cx: &Context<'_>, image: &Image, topic: &str, index: i32) -> Result<(Arc<Partition>, Uuid), ErrorCode> {

@@ -529,6 +529,13 @@ fn read_one(
                 data.with_error_code(ErrorCode::OffsetOutOfRange.code()).with_last_stable_offset(offsets.log_end);
             return Ok(PartitionRead { data, sent_offsets: None, in_file: None, traffic: None, end });
         }
+        // Only the leader knows whether an offset beyond a follower's log is valid.
+        _ if request.fetch_offset >= offsets.log_start
+            && !params.is_debug_fetch
+            && matches!(partition, Readable::Data(partition) if !partition.is_leader()) =>
+        {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
         result => return Err(result.err().unwrap_or(ErrorCode::OffsetOutOfRange)),
     }
     let limit = remaining.min(request.partition_max_bytes.max(0) as usize);

@@ -1,17 +1,21 @@
-//! Confirms leadership before the broker returns an error that is true only on the current leader.
+//! Confirms leadership before the broker returns an offset or an error that is true only on the current leader.
 //!
 //! `OFFSET_OUT_OF_RANGE` makes a consumer reset its position, and `OUT_OF_ORDER_SEQUENCE_NUMBER` can be fatal for an
 //! idempotent producer. But the offset or the missing batches may be on a newer leader that this broker does not know
 //! about, because the broker was paused, isolated, or out of disk space for its metadata. KIP-320 protects only clients
-//! that send a leader epoch and already know the newer one.
+//! that send a leader epoch and already know the newer one. For the same reason, the offsets of a former leader can be
+//! lower than those that clients have already seen (decision 0047).
 
 use std::sync::Arc;
 
 use chronik_metadata::Image;
+use chronik_protocol::error::ErrorCode;
+use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionKey};
 use tokio::time::{Duration, timeout};
 
 use super::Services;
+use crate::partitions::{ListedOffsets, Partition};
 
 /// The maximum time to wait for a confirmation. The other partitions of the request are delayed too.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -48,4 +52,33 @@ pub(super) async fn confirm_leadership(broker: &Services) -> Leadership {
     let is_standalone = broker.controller.image().quorum().next().is_none();
     let is_current = is_standalone || timeout(CONFIRMATION_TIMEOUT, catch_up).await == Ok(Some(()));
     Leadership { image: is_current.then(|| broker.controller.image()), node_id: broker.settings.node_id() }
+}
+
+/// Returns a partition's offsets if no other broker had succeeded this one as its leader when the request arrived, and
+/// otherwise `NOT_LEADER_OR_FOLLOWER`. `leadership` caches one confirmation for all partitions of the request.
+pub(super) async fn confirmed_offsets(
+    broker: &Services,
+    partition: &Partition,
+    leadership: &mut Option<Leadership>,
+) -> Result<ListedOffsets, ErrorCode> {
+    if is_injected(Fault::LatestOffsetUnconfirmed) {
+        return Ok(ListedOffsets { is_current: true, ..partition.listed_offsets() });
+    }
+    // The only replica has no successor, because a new replica joins the ISR only at this broker's request.
+    let PartitionKey { topic_id, index } = partition.key;
+    let own = [broker.settings.node_id()];
+    let is_only_replica =
+        broker.controller.image().partition(topic_id, index).is_some_and(|state| state.replicas() == own);
+    if !is_only_replica && leadership.is_none() {
+        *leadership = Some(confirm_leadership(broker).await);
+    }
+    let mut listed = partition.listed_offsets();
+    let leads = |leadership: &Leadership| leadership.leads(partition.key, listed.offsets.leader_epoch);
+    if !is_only_replica && !leadership.as_ref().is_some_and(leads) {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
+    // The reconciler applies a new log start offset in a later stage than a leader change.
+    let deleted_to = broker.controller.image().partition(topic_id, index).map_or(0, |state| state.log_start_offset);
+    listed.offsets.log_start = listed.offsets.log_start.max(deleted_to);
+    Ok(listed)
 }

@@ -1,5 +1,8 @@
 //! Handler for ListOffsets (2), which returns the earliest offset, the latest offset, or the offset of the first record
 //! at or after a timestamp. Timestamp lookups are exact to the record.
+//!
+//! The offsets never go backward without an unclean leader election. A broker that may have an outdated offset returns
+//! a retriable error instead (KIP-207, decision 0047).
 
 use std::collections::HashMap;
 
@@ -13,9 +16,12 @@ use chronik_storage::{ReadError, TimestampedOffset};
 use tracing::warn;
 
 use super::Context;
+use super::leadership::{Leadership, confirmed_offsets};
+use crate::partitions::{ListedOffsets, Readable};
 use crate::topics;
 
 const FIRST_WITH_LEADER_EPOCH: i16 = 4;
+const FIRST_WITH_OFFSET_NOT_AVAILABLE: i16 = 5;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -37,7 +43,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ListOffsetsRequest) -> Lis
             *topic_counts.entry(partition.partition_index).or_default() += 1;
         }
     }
-    let mut topics = Vec::with_capacity(request.topics.len());
+    let (mut topics, mut leadership) = (Vec::with_capacity(request.topics.len()), None);
     for topic in &request.topics {
         let topic_counts = &counts[topic.name.as_str()];
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -46,7 +52,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ListOffsetsRequest) -> Lis
             let response = match topic_counts.get(&index) {
                 // As in Kafka, every occurrence of a duplicated partition gets an error.
                 Some(2..) => Err(ErrorCode::InvalidRequest),
-                _ => look_up(cx, &image, &topic.name, partition).await,
+                _ => look_up(cx, &image, &topic.name, partition, &mut leadership).await,
             };
             let response =
                 response.unwrap_or_else(|e| ListOffsetsPartitionResponse::default().with_error_code(e.code()));
@@ -63,6 +69,7 @@ async fn look_up(
     image: &Image,
     topic: &str,
     request: &ListOffsetsPartition,
+    leadership: &mut Option<Leadership>,
 ) -> Result<ListOffsetsPartitionResponse, ErrorCode> {
     let found = topics::find_by_name(image, topic)?;
     let partition = cx
@@ -72,13 +79,23 @@ async fn look_up(
         .await
         .map_err(|e| topics::deleted_topic_error(e, false))?;
     partition.check_epoch(request.current_leader_epoch)?;
-    let offsets = partition.offsets();
+    let ListedOffsets { offsets, is_current } = match &partition {
+        Readable::Data(partition) => confirmed_offsets(cx.broker, partition, leadership).await?,
+        // Every node serves its own copy of the metadata log, which must stay readable without a controller.
+        Readable::Meta(meta) => ListedOffsets { offsets: meta.offsets, is_current: true },
+    };
+    let not_available = match cx.version() >= FIRST_WITH_OFFSET_NOT_AVAILABLE {
+        true => ErrorCode::OffsetNotAvailable,
+        false => ErrorCode::LeaderNotAvailable,
+    };
     let at = |offset: i64, epoch: i32| {
         ListOffsetsPartitionResponse::default().with_timestamp(-1).with_offset(offset).with_leader_epoch(epoch)
     };
     let timed = |found: Result<Option<TimestampedOffset>, ReadError>| match found {
         Ok(Some(found)) => Ok(at(found.offset, found.leader_epoch).with_timestamp(found.timestamp)),
-        Ok(None) => Ok(at(-1, -1)),
+        Ok(None) if is_current => Ok(at(-1, -1)),
+        // A committed record above this leader's high watermark may match.
+        Ok(None) => Err(not_available),
         Err(ReadError::Removed) => Err(ErrorCode::UnknownTopicOrPartition),
         Err(e) => {
             warn!(topic, partition = request.partition_index, "failed to look up an offset by timestamp: {e}");
@@ -87,13 +104,14 @@ async fn look_up(
     };
     match request.timestamp {
         special if cx.version() < first_version_of(special) => Err(ErrorCode::UnsupportedVersion),
+        LATEST | MAX_TIMESTAMP if !is_current => Err(not_available),
         LATEST => Ok(at(offsets.high_watermark, offsets.leader_epoch)),
         EARLIEST | EARLIEST_LOCAL => {
             cx.broker.partitions.prefetch(partition.reader(), offsets.log_start, 1).await;
             Ok(at(offsets.log_start, partition.epoch_of(offsets.log_start)))
         }
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(at(-1, -1)),
-        MAX_TIMESTAMP | 0.. if offsets.high_watermark == 0 => Ok(at(-1, -1)),
+        MAX_TIMESTAMP | 0.. if offsets.high_watermark == 0 => timed(Ok(None)),
         time @ (MAX_TIMESTAMP | 0..) => {
             // A search by timestamp can load the indexes of many segments and decompress batches.
             let (reader, end) = (partition.reader().clone(), offsets.high_watermark);

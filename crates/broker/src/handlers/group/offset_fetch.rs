@@ -1,5 +1,7 @@
 //! Handler for OffsetFetch (9), which returns the committed offsets of one group or, from v8, several groups. A
 //! partition without a committed offset is reported as -1.
+//!
+//! The response includes every offset that any coordinator stored before the request arrived (decision 0047).
 
 use std::collections::{HashMap, HashSet};
 
@@ -7,6 +9,7 @@ use chronik_metadata::Image;
 use chronik_metadata::image::{CommittedOffset, Group};
 use chronik_protocol::StrBytes;
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
@@ -33,17 +36,18 @@ type RequestedTopic = (TopicName, TopicId);
 /// A partition index and its committed offset, if any.
 type FetchedOffset<'a> = (i32, Option<&'a CommittedOffset>);
 
-pub(crate) fn handle(cx: &Context<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
+pub(crate) async fn handle(cx: &Context<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
+    let confirmed = confirm_image(cx).await;
     let image = cx.broker.controller.image();
     if cx.version() >= FIRST_BATCHED {
         let mut seen = HashSet::new();
         // Duplicate groups and partitions are reported only once, so that a small request cannot produce a huge
         // response.
         let distinct_groups = request.groups.into_iter().filter(|requested| seen.insert(requested.group_id.clone()));
-        let groups = distinct_groups.map(|requested| fetch_group(cx, &image, requested));
+        let groups = distinct_groups.map(|requested| fetch_group(cx, confirmed, &image, requested));
         return OffsetFetchResponse::default().with_groups(groups.collect());
     }
-    if let Err(error) = cx.broker.groups.check_fetch(&request.group_id, None, -1) {
+    if let Err(error) = confirmed.and_then(|()| cx.broker.groups.check_fetch(&request.group_id, None, -1)) {
         return error_response(request, cx.version(), error);
     }
     let group = image.group(&request.group_id);
@@ -60,6 +64,16 @@ pub(crate) fn handle(cx: &Context<'_>, request: OffsetFetchRequest) -> OffsetFet
         OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions.collect())
     });
     OffsetFetchResponse::default().with_topics(topics.collect())
+}
+
+/// Waits until the local metadata image has all committed offsets. Otherwise this broker may have been replaced as the
+/// coordinator, so the error makes the client look for the coordinator again.
+async fn confirm_image(cx: &Context<'_>) -> Result<(), ErrorCode> {
+    let is_standalone = cx.broker.controller.image().quorum().next().is_none();
+    if is_standalone || is_injected(Fault::CommittedOffsetUnconfirmed) {
+        return Ok(());
+    }
+    cx.broker.controller.catch_up().await.map_err(|_| ErrorCode::NotCoordinator)
 }
 
 /// Returns the response for a failed request. Versions without a top-level error code report the error on each
@@ -81,9 +95,15 @@ fn error_response(request: OffsetFetchRequest, version: i16, error: ErrorCode) -
     OffsetFetchResponse::default().with_topics(topics.collect())
 }
 
-fn fetch_group(cx: &Context<'_>, image: &Image, requested: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup {
+fn fetch_group(
+    cx: &Context<'_>,
+    confirmed: Result<(), ErrorCode>,
+    image: &Image,
+    requested: OffsetFetchRequestGroup,
+) -> OffsetFetchResponseGroup {
     let member_id = requested.member_id.as_deref();
-    if let Err(error) = cx.broker.groups.check_fetch(&requested.group_id, member_id, requested.member_epoch) {
+    let check = |()| cx.broker.groups.check_fetch(&requested.group_id, member_id, requested.member_epoch);
+    if let Err(error) = confirmed.and_then(check) {
         return OffsetFetchResponseGroup::default().with_group_id(requested.group_id).with_error_code(error.code());
     }
     let group = image.group(&requested.group_id);

@@ -59,6 +59,14 @@ pub(crate) struct Offsets {
     pub(crate) leader_epoch: LeaderEpoch,
 }
 
+/// The offsets of a leader, from which clients choose their positions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ListedOffsets {
+    pub(crate) offsets: Offsets,
+    /// Whether the high watermark is known to be at least that of every earlier leader (KIP-207).
+    pub(crate) is_current: bool,
+}
+
 /// An open partition replica.
 pub(crate) struct Partition {
     pub(crate) key: PartitionKey,
@@ -70,6 +78,8 @@ pub(crate) struct Partition {
     reader: LogReader,
     state: Mutex<State>,
     high_watermark: AtomicI64,
+    /// See [`Role::earlier_high_watermark_bound`]. It is stored before the leader epoch that it belongs to.
+    earlier_high_watermark_bound: AtomicI64,
     log_start: AtomicI64,
     /// The log start offset in the last applied metadata.
     committed_start: AtomicI64,
@@ -165,6 +175,7 @@ impl Partition {
             checkpoints,
             reader: log.reader(),
             high_watermark: AtomicI64::new(role.high_watermark()),
+            earlier_high_watermark_bound: AtomicI64::new(role.earlier_high_watermark_bound()),
             log_start: AtomicI64::new(log.log_start_offset()),
             committed_start: AtomicI64::new(metadata.log_start_offset),
             is_incomplete: AtomicBool::new(repair.is_incomplete(&log)),
@@ -266,6 +277,15 @@ impl Partition {
             log_end: self.log_end.load(Ordering::Acquire),
             leader_epoch: self.leader_epoch.load(Ordering::Acquire),
         }
+    }
+
+    /// Returns the offsets and whether the high watermark is current. Does not take the state lock.
+    pub(crate) fn listed_offsets(&self) -> ListedOffsets {
+        // The leader epoch is read first, so that a concurrent role change cannot attribute older offsets to it.
+        let leader_epoch = self.leader_epoch.load(Ordering::Acquire);
+        let bound = self.earlier_high_watermark_bound.load(Ordering::Acquire);
+        let offsets = Offsets { leader_epoch, ..self.offsets() };
+        ListedOffsets { offsets, is_current: offsets.high_watermark >= bound }
     }
 
     /// Returns the number of bytes that have become readable by consumers since the partition was opened.

@@ -50,6 +50,14 @@ impl Role {
         }
     }
 
+    /// Returns the offset that the high watermark must reach before it is current. A follower's never is.
+    pub(super) fn earlier_high_watermark_bound(&self) -> Offset {
+        match self {
+            Role::Leader(leader) => leader.earlier_high_watermark_bound(),
+            Role::Follower(_) => Offset::MAX,
+        }
+    }
+
     pub(super) fn is_leader(&self) -> bool {
         matches!(self, Role::Leader(_))
     }
@@ -99,7 +107,12 @@ impl Partition {
 
     fn change_role(&self, state: &mut State, node_id: BrokerId, metadata: &chronik_metadata::Partition, now_ms: i64) {
         let high_watermark = state.role.high_watermark();
-        state.role = Role::new(node_id, metadata, &mut state.log, high_watermark, &state.config, now_ms);
+        let mut role = Role::new(node_id, metadata, &mut state.log, high_watermark, &state.config, now_ms);
+        if let (Role::Leader(leader), Role::Leader(previous)) = (&mut role, &state.role) {
+            leader.continue_from(previous);
+        }
+        state.role = role;
+        self.earlier_high_watermark_bound.store(state.role.earlier_high_watermark_bound(), Ordering::Release);
         // Every change of the replica set starts a new leader epoch.
         (state.has_other_replicas, state.last_fetch_at) = (metadata.replicas() != [node_id], None);
         self.publish_removal_offset(state);

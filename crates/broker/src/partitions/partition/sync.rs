@@ -162,6 +162,23 @@ impl Partition {
         self.checkpoints.set_high_watermark(topic, index, offsets.high_watermark);
     }
 
+    /// Copies the flushed part of the high watermark to the in-memory checkpoints, and returns whether that raised it.
+    pub(crate) fn checkpoint_high_watermark(&self) -> bool {
+        let (topic, index) = (self.topic.as_str(), self.key.index);
+        let checkpointed = self.checkpoints.high_watermark(topic, index);
+        if self.offsets().high_watermark <= checkpointed {
+            return false;
+        }
+        // The lock excludes a truncation and the deletion of the partition, which both change the entry.
+        let state = self.state.lock();
+        let high_watermark = state.role.high_watermark().min(state.log.synced_offset());
+        let is_raised = high_watermark > checkpointed && state.rejection.is_none() && state.log.has_files();
+        if is_raised {
+            self.checkpoints.set_high_watermark(topic, index, high_watermark);
+        }
+        is_raised
+    }
+
     /// Fsyncs the appended records on the calling thread, unless an fsync is already running.
     pub(crate) fn flush(self: &Arc<Self>) {
         let mut state = self.state.lock();

@@ -20,6 +20,7 @@ mod groups;
 mod hangs;
 mod lost_files;
 mod lost_metadata;
+mod offsets_and_clocks;
 mod peer_fuzzing;
 mod peers;
 mod reconciler;

@@ -1,0 +1,177 @@
+//! Tests that the offsets that clients see never go backward.
+
+use std::path::Path;
+
+use chronik_env::fs::read_file;
+use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule};
+use chronik_metadata::Image;
+use chronik_protocol::StrBytes;
+use chronik_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use chronik_protocol::messages::{DeleteRecordsRequest, GroupId, ListOffsetsRequest, OffsetFetchRequest, TopicName};
+use chronik_sim::cluster::name;
+use chronik_sim::script::Brokers;
+use tokio::time::{Duration, sleep};
+
+use crate::scenarios::client::{Client, EARLIEST, LATEST, fetch_request};
+use crate::scenarios::member::Member;
+use crate::scenarios::three_nodes::{
+    create_replicated_topic, run_cluster, run_cluster_with, until, until_fenced, wait_for,
+};
+
+const MAX_TIMESTAMP: i64 = -3;
+const LEADER_NOT_AVAILABLE: i16 = 5;
+const NOT_LEADER_OR_FOLLOWER: i16 = 6;
+const NOT_COORDINATOR: i16 = 16;
+const OFFSET_NOT_AVAILABLE: i16 = 78;
+const GROUPS: [&str; 16] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o", "p"];
+
+async fn connect(brokers: &Brokers, node: usize) -> Client {
+    Client::new(brokers.connect(node).await)
+}
+
+/// Looks up an offset of topic `t` on a new connection, and returns the offset or the error code.
+async fn list_offset(brokers: &Brokers, node: usize, timestamp: i64, version: i16) -> Result<i64, i16> {
+    let partition = ListOffsetsPartition::default().with_current_leader_epoch(-1).with_timestamp(timestamp);
+    let topic = ListOffsetsTopic::default().with_name(TopicName("t".into())).with_partitions(vec![partition]);
+    let request = ListOffsetsRequest::default().with_topics(vec![topic]);
+    let response = connect(brokers, node).await.call(&request, version).await;
+    let result = &response.topics[0].partitions[0];
+    if result.error_code == 0 { Ok(result.offset) } else { Err(result.error_code) }
+}
+
+/// Deletes the records of topic `t` before `offset`, and returns the error code.
+async fn delete_records(brokers: &Brokers, node: usize, offset: i64) -> i16 {
+    let partition = DeleteRecordsPartition::default().with_offset(offset);
+    let topic = DeleteRecordsTopic::default().with_name(TopicName("t".into())).with_partitions(vec![partition]);
+    let request = DeleteRecordsRequest::default().with_topics(vec![topic]);
+    connect(brokers, node).await.call(&request, 2).await.topics[0].partitions[0].error_code
+}
+
+async fn until_only_isr_member(brokers: &Brokers, node: usize) {
+    let is_only = |image: &Image| image.topic("t").is_some_and(|t| *t.partitions()[0].isr() == [node as i32 + 1]);
+    until(brokers, node, "the ISR shrinks to one member", is_only).await;
+}
+
+async fn cut_off(brokers: &Brokers, node: usize, others: [usize; 2]) {
+    for other in others {
+        brokers.with_cluster(move |cluster| cluster.partition(&name(node), &name(other))).await;
+    }
+}
+
+/// Returns a group that `node` coordinates while all three brokers are running.
+async fn group_of(brokers: &Brokers, node: usize) -> &'static str {
+    let image = brokers.with_cluster(move |cluster| cluster.controllers()()[node].image()).await;
+    let is_coordinated = |group: &&str| image.coordinator_of(group) == Some(node as i32 + 1);
+    GROUPS.into_iter().find(is_coordinated).expect("each broker should coordinate one of the groups")
+}
+
+/// The follower has the last record, but the leader crashes before the follower learns that it is committed.
+#[test]
+fn new_leader_withholds_offsets_until_its_high_watermark_is_current() {
+    run_cluster(async |brokers, [_, leader, follower]| {
+        let mut client = create_replicated_topic(&brokers, &[leader, follower]).await;
+        client.alter_config("t", "min.insync.replicas", "2").await;
+        assert_eq!(client.produce("t", -1, "second").await, (0, 1));
+        brokers.with_cluster(move |cluster| cluster.crash(leader, CrashMode::Process)).await;
+        let is_elected = async { while list_offset(&brokers, follower, EARLIEST, 7).await != Ok(0) {} };
+        wait_for(&brokers, "the follower is elected", is_elected).await;
+        for (timestamp, version, expected) in [
+            (LATEST, 5, Err(OFFSET_NOT_AVAILABLE)),
+            (LATEST, 4, Err(LEADER_NOT_AVAILABLE)),
+            (MAX_TIMESTAMP, 7, Err(OFFSET_NOT_AVAILABLE)),
+            (i64::MAX, 7, Err(OFFSET_NOT_AVAILABLE)),
+            (0, 7, Ok(0)),
+        ] {
+            assert_eq!(list_offset(&brokers, follower, timestamp, version).await, expected, "{timestamp} v{version}");
+        }
+        for offset in [2, -1] {
+            assert_eq!(delete_records(&brokers, follower, offset).await, LEADER_NOT_AVAILABLE, "offset {offset}");
+        }
+        brokers.with_cluster(move |cluster| cluster.start(leader)).await;
+        let is_available = async { while list_offset(&brokers, follower, LATEST, 7).await.is_err() {} };
+        wait_for(&brokers, "the latest offset is available", is_available).await;
+        assert_eq!(list_offset(&brokers, follower, LATEST, 7).await, Ok(2));
+    });
+}
+
+#[test]
+fn former_leader_does_not_list_its_offsets() {
+    for timestamp in [LATEST, EARLIEST] {
+        run_cluster(async move |brokers, [controller, leader, follower]| {
+            create_replicated_topic(&brokers, &[leader, follower]).await;
+            cut_off(&brokers, leader, [controller, follower]).await;
+            until_only_isr_member(&brokers, follower).await;
+            assert_eq!(list_offset(&brokers, leader, timestamp, 7).await, Err(NOT_LEADER_OR_FOLLOWER));
+        });
+    }
+}
+
+#[test]
+fn only_replica_lists_its_offsets_without_a_controller() {
+    run_cluster(async |brokers, [controller, leader, other]| {
+        create_replicated_topic(&brokers, &[leader]).await;
+        cut_off(&brokers, leader, [controller, other]).await;
+        assert_eq!(list_offset(&brokers, leader, LATEST, 7).await, Ok(1));
+    });
+}
+
+#[test]
+fn idle_leader_below_min_isr_keeps_listing_its_offsets() {
+    run_cluster_with(&[("log.flush.offset.checkpoint.interval.ms", "500")], async |brokers, [leader, follower, _]| {
+        let mut client = create_replicated_topic(&brokers, &[leader, follower]).await;
+        client.alter_config("t", "min.insync.replicas", "2").await;
+        brokers.with_cluster(move |cluster| cluster.crash(follower, CrashMode::Process)).await;
+        until_fenced(&brokers, leader, follower).await;
+        assert_eq!(client.produce("t", 1, "uncommitted").await, (0, 1));
+        // Simulated time passes until the broker would have closed the idle log.
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(list_offset(&brokers, leader, LATEST, 7).await, Ok(1));
+    });
+}
+
+#[test]
+fn follower_does_not_report_an_offset_beyond_its_log_as_out_of_range() {
+    run_cluster(async |brokers, [leader, follower, _]| {
+        create_replicated_topic(&brokers, &[leader, follower]).await;
+        let request = fetch_request("t", 2, 0).with_rack_id(StrBytes::from_static_str("rack"));
+        let response = connect(&brokers, follower).await.call(&request, 11).await;
+        assert_eq!(response.responses[0].partitions[0].error_code, NOT_LEADER_OR_FOLLOWER);
+    });
+}
+
+#[test]
+fn high_watermark_is_checkpointed_only_after_it_has_advanced() {
+    const FILE: &str = "/data/replication-offset-checkpoint";
+    let settings = [("replica.high.watermark.checkpoint.interval.ms", "100")];
+    run_cluster_with(&settings, async |brokers, [leader, follower, _]| {
+        create_replicated_topic(&brokers, &[leader, follower]).await;
+        let disk = brokers.with_cluster(move |cluster| cluster.disk(follower)).await;
+        let contents = || read_file(&disk, Path::new(FILE), 1_000).expect("the disk should be healthy");
+        let is_written = async {
+            while !String::from_utf8_lossy(&contents().unwrap_or_default()).contains("\nt 0 1") {
+                sleep(Duration::from_millis(100)).await;
+            }
+        };
+        wait_for(&brokers, "the follower checkpoints the high watermark", is_written).await;
+        let (call, failure) = (DiskCall::Write, Failure::NoSpace);
+        disk.inject_fault(FaultRule { call, path_contains: FILE.into(), after: 0, times: 1, failure });
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(disk.pending_fault_rules(), 1, "the unchanged checkpoint should not be written again");
+    });
+}
+
+#[test]
+fn former_coordinator_does_not_return_an_outdated_offset() {
+    run_cluster(async |brokers, [controller, coordinator, other]| {
+        create_replicated_topic(&brokers, &[coordinator]).await;
+        let group = group_of(&brokers, coordinator).await;
+        let mut member = Member::new(brokers.connect(coordinator).await, group);
+        assert_eq!(member.commit("t", 1, "").await, 0);
+        assert_eq!(member.committed("t").await.0, 1);
+        cut_off(&brokers, coordinator, [controller, other]).await;
+        until_fenced(&brokers, controller, coordinator).await;
+        let request = OffsetFetchRequest::default().with_group_id(GroupId(StrBytes::from_static_str(group)));
+        assert_eq!(connect(&brokers, coordinator).await.call(&request, 5).await.error_code, NOT_COORDINATOR);
+    });
+}
