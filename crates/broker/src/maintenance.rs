@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_env::Env;
+use chronik_env::fs::Disk;
 use chronik_env::sync_timer::SyncTimer;
 use chronik_env::task::{Pool, blocking_on};
 use chronik_quorum::ControllerHandle;
@@ -11,7 +12,7 @@ use tokio::sync::Mutex;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use crate::audit::Audit;
-use crate::directory::DataDir;
+use crate::directory::{DataDir, ReservingDisk};
 use crate::metrics::{Metrics, WINDOW};
 use crate::partitions::{LogCleaner, Partitions};
 use crate::settings::LiveSettings;
@@ -29,6 +30,7 @@ pub(crate) struct MaintenanceContext {
     pub(crate) settings: Arc<LiveSettings>,
     pub(crate) controller: ControllerHandle,
     pub(crate) dir: Arc<DataDir>,
+    pub(crate) disk: ReservingDisk,
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) audit: Arc<Audit>,
     pub(crate) metrics: Arc<Metrics>,
@@ -70,6 +72,13 @@ fn check_disk(broker: &MaintenanceContext) {
     let is_in_place = dir.check_in_place();
     if let Some(free_bytes) = log.take_disk_full_free_bytes() {
         dir.record_disk_full(free_bytes);
+    }
+    if is_in_place && !dir.has_failed() {
+        broker.disk.replenish();
+    }
+    if broker.disk.is_using_reserve() {
+        // Whatever space is free belongs to the reserve.
+        dir.record_disk_full(0);
     }
     let config = broker.settings.config();
     dir.check_space(config.min_free_bytes);

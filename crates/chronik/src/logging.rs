@@ -29,6 +29,7 @@ const LOGGERS: &[&str] = &[
     "chronik_broker.directory.data_dir",
     "chronik_broker.directory.log_dirs",
     "chronik_broker.directory.members_file",
+    "chronik_broker.directory.reserve",
     "chronik_broker.directory.strays",
     "chronik_broker.groups.background",
     "chronik_broker.groups.consumer",

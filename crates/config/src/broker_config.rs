@@ -83,6 +83,8 @@ pub struct BrokerConfig {
     pub accepted_metadata_end: Option<i64>,
     /// `log.dirs.min.free.bytes`. 0 disables the free space check.
     pub min_free_bytes: u64,
+    /// `log.dirs.reserved.bytes`. 0 disables the reserve.
+    pub reserved_bytes: u64,
     /// `log.dirs.slow.sync.ms`. 0 disables the check for a slow disk.
     pub slow_sync_ms: u64,
     /// Number of sample windows for client quotas, and the length of each window in seconds.
@@ -263,6 +265,7 @@ impl BrokerConfig {
             data_dir: data_dir(settings)?,
             accepted_metadata_end: optional_limit(settings, "metadata.log.accept.end.offset"),
             min_free_bytes: get_u64(settings, "log.dirs.min.free.bytes"),
+            reserved_bytes: get_u64(settings, "log.dirs.reserved.bytes"),
             slow_sync_ms: get_u64(settings, "log.dirs.slow.sync.ms"),
             quota_windows: quota_windows(settings, "quota.window.num", "quota.window.size.seconds"),
             controller_quota_windows: quota_windows(

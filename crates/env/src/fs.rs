@@ -175,6 +175,30 @@ pub trait Disk: Send + Sync + 'static {
     ///
     /// Returns an error if `path` does not exist or the file system cannot be queried.
     fn space(&self, path: &Path) -> io::Result<Space>;
+    /// Returns the size in bytes of the placeholder at `path`, or 0 if it does not exist. See
+    /// [`Disk::resize_placeholder`].
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the file's metadata cannot be read.
+    fn placeholder_bytes(&self, _path: &Path) -> io::Result<u64> {
+        Ok(0)
+    }
+    /// Creates or resizes a placeholder, which is a file that occupies `bytes` of disk space without being written.
+    /// Its contents are unspecified. Shrinking it succeeds on a full disk.
+    ///
+    /// # Errors
+    ///
+    /// Returns `StorageFull` if too little space is free, `Unsupported` if the file system cannot allocate space in
+    /// advance, or another I/O error.
+    fn resize_placeholder(&self, _path: &Path, _bytes: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+    /// Returns whether the disk is full, and writes succeed only because they use space that was reserved for an
+    /// emergency. Callers should then write as little as possible.
+    fn is_using_reserve(&self) -> bool {
+        false
+    }
     /// Takes an exclusive lock on `dir` and on the lock file `name` inside it, without blocking. The file is created if
     /// it is missing, for tools that check for it. Returns `None` if another process holds either lock.
     ///

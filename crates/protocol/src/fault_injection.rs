@@ -33,11 +33,13 @@ pub enum Fault {
     LatestOffsetUnconfirmed,
     /// OffsetFetch responds from the local metadata, even if it lacks acknowledged commits.
     CommittedOffsetUnconfirmed,
+    /// The disk space that is reserved for metadata is never released, so nothing can be deleted on a full disk.
+    NoMetadataReserve,
 }
 
 impl Fault {
     /// All faults that can be injected.
-    pub const ALL: [Fault; 11] = [
+    pub const ALL: [Fault; 12] = [
         Fault::ProducersUnknownToNewLeader,
         Fault::DeletedTopicLogReused,
         Fault::ElectionIgnoresLogs,
@@ -49,6 +51,7 @@ impl Fault {
         Fault::LocalLogStartTrusted,
         Fault::LatestOffsetUnconfirmed,
         Fault::CommittedOffsetUnconfirmed,
+        Fault::NoMetadataReserve,
     ];
 }
 

@@ -7,6 +7,7 @@ mod data_dir;
 mod disk_health;
 mod log_dirs;
 mod members_file;
+mod reserve;
 mod strays;
 mod unclean;
 
@@ -15,4 +16,5 @@ pub(crate) use data_dir::DataDir;
 pub use data_dir::{DataDirError, Identity};
 pub(crate) use disk_health::Unwritable;
 pub(crate) use log_dirs::LogDirs;
+pub(crate) use reserve::ReservingDisk;
 pub(crate) use strays::{STRAY_TOPIC_ID, Stray, Strays};

@@ -17,7 +17,7 @@ use crate::audit::Audit;
 use crate::audit_topic::AuditTopicWriter;
 use crate::backpressure::{RequestMemory, ResponseMemory};
 use crate::budget::ExpiringBudget;
-use crate::directory::{Checkpoints, DataDir};
+use crate::directory::{Checkpoints, DataDir, ReservingDisk};
 use crate::error::StartError;
 use crate::groups::Groups;
 use crate::handlers::data::{FetchSessions, ProducerIds};
@@ -46,6 +46,7 @@ const MAX_TIMESTAMP_SEARCHES: usize = 2;
 pub(super) struct Node {
     pub(super) network: Arc<Network>,
     pub(super) dir: Arc<DataDir>,
+    disk: ReservingDisk,
     checkpoints: Arc<Checkpoints>,
     /// The bound addresses, in the order of the configured listeners.
     pub(super) addresses: Vec<SocketAddr>,
@@ -71,6 +72,8 @@ pub(super) async fn listen(
     config: &BrokerConfig,
     stop: Stop,
 ) -> Result<Node, StartError> {
+    let disk = ReservingDisk::new(env.disk.clone(), config.data_dir.clone(), config.reserved_bytes);
+    let env = Env { disk: Arc::new(disk.clone()), ..env };
     let tls = TlsListeners::load(&env, config)?;
     let identity_providers = IdentityProviders::start(&env, config, &stop).await?;
     let peers = Peers::new(&env, config)?;
@@ -106,7 +109,7 @@ pub(super) async fn listen(
     if let Some((_, listener)) = http {
         http::serve(&network, &http_state, listener);
     }
-    Ok(Node { network, dir, checkpoints, addresses, http_address, http_state })
+    Ok(Node { network, dir, disk, checkpoints, addresses, http_address, http_state })
 }
 
 impl Node {
@@ -250,6 +253,7 @@ impl Node {
             settings: settings.clone(),
             controller: controller.clone(),
             dir: dir.clone(),
+            disk: self.disk.clone(),
             partitions: partitions.clone(),
             audit: audit.clone(),
             metrics,

@@ -89,6 +89,10 @@ pub(super) const KEYS: &[Key] = &[
         "Minimum free space on the file system of the data directory. Below this threshold, the broker rejects \
          produce requests with a retriable error and `/readyz` returns HTTP 503. Fetches and deletions continue to \
          work. 0 disables the check.").is(Extension),
+    broker("log.dirs.reserved.bytes", Long, Some("67108864"), AtLeast(0), Low, ReadOnly,
+        "Disk space that the broker reserves for metadata, so that topics and records can still be deleted if the \
+         disk is completely full. The broker reserves at most a sixteenth of the available space. 0 disables the \
+         reserve.").is(Extension),
     broker("log.dirs.slow.sync.ms", Long, Some("500"), AtLeast(0), Medium, ClusterWide,
         "The fsync latency at which the disk counts as slow, if it lasts for four seconds. The controller fences a \
          broker with a slow or stalled disk if most brokers have disks that are at least four times as fast. 0 \

@@ -157,6 +157,25 @@ impl Disk for SimDisk {
         Ok(Space { free_bytes: inner.capacity.saturating_sub(inner.used), total_bytes: inner.capacity })
     }
 
+    fn placeholder_bytes(&self, path: &Path) -> io::Result<u64> {
+        let inner = self.0.lock();
+        let inode = resolve(&inner.state.visible, path)?.inode;
+        Ok(inode.and_then(|inode| inner.state.placeholders.get(&inode)).copied().unwrap_or(0))
+    }
+
+    fn resize_placeholder(&self, path: &Path, bytes: u64) -> io::Result<()> {
+        let mut inner = self.0.lock();
+        let resolved = resolve(&inner.state.visible, path)?;
+        let inode = resolved.inode.unwrap_or_else(|| inner.create(resolved.dir, resolved.name, false));
+        let before = inner.state.placeholders.get(&inode).copied().unwrap_or(0);
+        if bytes.saturating_sub(before) > inner.capacity.saturating_sub(inner.used) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        inner.used = inner.used - before + bytes;
+        inner.state.placeholders.insert(inode, bytes);
+        Ok(())
+    }
+
     fn lock(&self, dir: &Path, name: &str) -> io::Result<Option<Box<dyn DirLock>>> {
         self.open(&dir.join(name), OpenMode::Create)?;
         let mut inner = self.0.lock();
@@ -224,6 +243,7 @@ impl Inner {
             return;
         }
         self.used -= self.state.visible.contents(inode).map_or(0, |contents| contents.len() as u64);
+        self.used -= self.state.placeholders.remove(&inode).unwrap_or(0);
         self.state.visible.remove_subtree(inode);
     }
 

@@ -24,6 +24,8 @@
 //! - The lost part of a torn write contains zeros or the old data, never unrelated bytes. Sector writes are atomic.
 //!   Durable data is corrupted only by [`SimDisk::corrupt`].
 //! - Permissions, links, inode exhaustion and latency are not modeled. Directories use no space.
+//! - A placeholder is an empty file that counts toward the used space. Resizing it is immediately durable, is not
+//!   recorded, and ignores injected faults.
 //! - Paths that contain `..` are rejected. Relative paths start at the root.
 //!
 //! The same seed and the same sequence of calls produce the same results, including injected faults. A single mutex
@@ -100,7 +102,7 @@ impl SimDisk {
         // New inode numbers must not collide with those in the visible file tree, the durable file tree or the unsynced
         // changes.
         let next_inode = state.highest_inode() + 1;
-        let used = state.visible.bytes();
+        let used = state.used_bytes();
         SimDisk(Arc::new(Mutex::new(Inner {
             state,
             generation: 0,
@@ -130,7 +132,7 @@ impl SimDisk {
         inner.handles.clear();
         inner.unlinked.clear();
         inner.locked.clear();
-        inner.used = inner.state.visible.bytes();
+        inner.used = inner.state.used_bytes();
         if inner.recording.is_some() {
             inner.recording = Some(History { base: inner.state.clone(), ops: Vec::new() });
         }

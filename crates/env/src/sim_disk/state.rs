@@ -1,6 +1,6 @@
 //! The state of a simulated disk: the visible tree, the durable tree and the pending changes between them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::crash_mode::CrashMode;
 use super::op::{Inode, Op};
@@ -19,6 +19,8 @@ pub(super) struct State {
     pub(super) durable: Tree,
     /// The changes that are visible but not yet durable, oldest first.
     pub(super) pending: Vec<Op>,
+    /// The size in bytes of each placeholder. The file itself is empty, so that it needs no memory.
+    pub(super) placeholders: BTreeMap<Inode, u64>,
 }
 
 impl State {
@@ -99,6 +101,18 @@ impl State {
         }
     }
 
+    /// Returns the disk space in bytes that the visible files use.
+    pub(super) fn used_bytes(&self) -> u64 {
+        self.visible.bytes() + self.placeholders.values().sum::<u64>()
+    }
+
+    /// Returns the sizes of the placeholders whose files exist in `tree`.
+    fn placeholders_in(&self, tree: &Tree) -> BTreeMap<Inode, u64> {
+        let mut placeholders = self.placeholders.clone();
+        placeholders.retain(|inode, _| tree.node(*inode).is_some());
+        placeholders
+    }
+
     /// Returns the highest inode number in use.
     pub(super) fn highest_inode(&self) -> Inode {
         let pending = self.pending.iter().map(|op| match op {
@@ -121,6 +135,7 @@ impl State {
         if mode == CrashMode::Process {
             let mut state = self.clone();
             state.visible.prune();
+            state.placeholders = self.placeholders_in(&state.visible);
             return state;
         }
         self.after_keeping(&mode.choose(&self.pending, seed))
@@ -133,6 +148,6 @@ impl State {
             tree.apply_part(op, *keep);
         }
         tree.prune();
-        State { visible: tree.clone(), durable: tree, pending: Vec::new() }
+        State { placeholders: self.placeholders_in(&tree), visible: tree.clone(), durable: tree, pending: Vec::new() }
     }
 }

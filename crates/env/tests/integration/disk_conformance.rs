@@ -222,6 +222,20 @@ fn open_file_detects_that_it_was_unlinked() {
 }
 
 #[test]
+fn placeholder_grows_and_shrinks() {
+    on_both_disks("placeholder", |disk, dir| {
+        let path = dir.join("placeholder");
+        assert_eq!(disk.placeholder_bytes(&path).unwrap(), 0);
+        for bytes in [1 << 20, 1 << 20, 4096, 0, 8192] {
+            disk.resize_placeholder(&path, bytes).unwrap();
+            assert_eq!(disk.placeholder_bytes(&path).unwrap(), bytes);
+        }
+        disk.remove_file(&path).unwrap();
+        assert_eq!(disk.placeholder_bytes(&path).unwrap(), 0);
+    });
+}
+
+#[test]
 fn space_reports_free_and_total_bytes() {
     on_both_disks("space", |disk, dir| {
         let space = disk.space(dir).unwrap();

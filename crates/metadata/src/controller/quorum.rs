@@ -5,14 +5,24 @@ use std::collections::BTreeSet;
 
 use chronik_protocol::types::BrokerId;
 
-use super::EntryBuilder;
+use super::{Controller, EntryBuilder};
 use crate::error::{JoinQuorumError, UnregisterBrokerError};
 use crate::image::Image;
 use crate::record::{Endpoint, QuorumMember, Record};
-use crate::request::{Activate, JoinQuorum, JoinedQuorum};
+use crate::request::{Activate, DiskState, JoinQuorum, JoinedQuorum};
 
 /// The maximum number of voters. Five voters tolerate two failures, and more would slow down every commit.
 const MAX_VOTERS: usize = 5;
+
+impl Controller {
+    /// Returns whether an entry can be committed only with the help of a voter whose disk is full.
+    pub fn needs_full_disk(&self) -> bool {
+        let is_full = |id| self.last_heartbeat(id).is_some_and(|heartbeat| heartbeat.disk == DiskState::Full);
+        let voters = || self.pending_image.voters().map(|voter| voter.node_id);
+        let healthy = voters().filter(|id| !is_full(*id) && !self.sessions.unreachable.contains(id));
+        voters().any(is_full) && 2 * healthy.count() <= voters().count()
+    }
+}
 
 impl Image {
     fn voters(&self) -> impl Iterator<Item = &QuorumMember> {

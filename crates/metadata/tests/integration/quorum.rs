@@ -4,7 +4,7 @@ use chronik_metadata::controller::{Controller, ControllerConfig, RECOVERY_EPOCH_
 use chronik_metadata::error::RegisterBrokerError;
 use chronik_metadata::record::{Endpoint, QuorumMember};
 use chronik_metadata::request::{
-    BrokerHeartbeat, CreateTopics, JoinQuorum, JoinedQuorum, NewTopic, RegisterBroker, TopicDefaults,
+    BrokerHeartbeat, CreateTopics, DiskState, JoinQuorum, JoinedQuorum, NewTopic, RegisterBroker, TopicDefaults,
 };
 use chronik_metadata::{Image, Record, Request, Response};
 use uuid::Uuid;
@@ -294,4 +294,26 @@ fn quorum_recovery_leaves_one_voter_and_bumps_epochs() {
         }
         assert!(image.next_producer_id() > before.next_producer_id());
     }
+}
+
+#[test]
+fn commits_need_a_full_disk_if_the_other_voters_are_no_majority() {
+    let mut controller = single_voter();
+    for node_id in [2, 3] {
+        join(&mut controller, node_id, node_id as u128, false).expect("a new node can join the quorum");
+        start_broker(&mut controller, node_id);
+    }
+    for node_id in [2, 3] {
+        join(&mut controller, node_id, node_id as u128, true).expect("a caught-up member is promoted");
+    }
+    let mut needs_full_disk = |node_id, disk, unreachable: &[i32]| {
+        let reported = |image: &Image| BrokerHeartbeat { disk, ..heartbeat(node_id)(image) };
+        send_heartbeat(&mut controller, 0, reported).expect("the broker is registered");
+        controller.set_unreachable_brokers(unreachable.iter().copied().collect());
+        controller.needs_full_disk()
+    };
+    assert!(!needs_full_disk(2, DiskState::Low, &[2, 3]));
+    assert!(!needs_full_disk(2, DiskState::Full, &[]));
+    assert!(needs_full_disk(2, DiskState::Full, &[3]));
+    assert!(needs_full_disk(3, DiskState::Full, &[]));
 }

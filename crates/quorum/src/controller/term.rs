@@ -120,7 +120,21 @@ impl ActiveController {
         pending < self.limit * factor && self.bytes < MAX_PROPOSAL_BYTES * factor && !self.has_membership_change
     }
 
+    /// Returns an error if `request` must not be processed now.
+    fn admit(&self, request: &Request) -> Result<(), SubmitError> {
+        // Offset commits would use up the disk space that is reserved for deletions (decision 0048).
+        if Lane::of(request) == Lane::Groups && (self.env.disk.is_using_reserve() || self.controller.needs_full_disk())
+        {
+            let reason = "the remaining disk space is reserved for deleting topics and records".to_owned();
+            return Err(SubmitError::OutOfResources { reason });
+        }
+        Ok(())
+    }
+
     pub fn handle_request(&mut self, request: Request, reply: Reply) {
+        if let Err(error) = self.admit(&request) {
+            return drop(reply.send(Err(error)));
+        }
         let responds_before_commit = request.responds_before_commit();
         let is_unclean = matches!(&request, Request::ElectLeaders(election) if election.unclean);
         let Decision { records, response } = self.controller.handle(self.env.clock.wall_ms(), request);

@@ -31,7 +31,10 @@ impl LogContext {
     /// Starts to write the published metadata image as a snapshot, if one is due and none is being written.
     pub fn maybe_start_snapshot(&mut self) {
         let SinceSnapshot { entries, bytes } = self.since_snapshot;
-        let is_due = entries >= self.options.snapshot_entries || bytes >= self.options.snapshot_bytes;
+        let is_due = entries >= self.options.snapshot_entries
+            || bytes >= self.options.snapshot_bytes
+            // A node with a full disk must keep following the log, so it reclaims each segment as early as it can.
+            || bytes >= u64::from(self.options.segment_bytes) && self.env.disk.is_using_reserve();
         if !is_due || self.snapshot.is_some() {
             return;
         }

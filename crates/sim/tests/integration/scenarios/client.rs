@@ -146,10 +146,7 @@ impl Client {
     }
 
     pub async fn delete_records(&mut self, topic: &str, before: i64) {
-        let partition = DeleteRecordsPartition::default().with_partition_index(0).with_offset(before);
-        let topic = DeleteRecordsTopic::default().with_name(name(topic)).with_partitions(vec![partition]);
-        let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(5_000);
-        let result = &self.call(&request, 2).await.topics[0].partitions[0];
+        let result = &self.call(&delete_records_request(topic, before), 2).await.topics[0].partitions[0];
         assert_eq!((result.error_code, result.low_watermark), (0, before));
     }
 
@@ -280,11 +277,17 @@ fn name(topic: &str) -> TopicName {
     TopicName(StrBytes::from_string(topic.to_owned()))
 }
 
-fn delete_request(topic: &str) -> DeleteTopicsRequest {
+pub fn delete_request(topic: &str) -> DeleteTopicsRequest {
     DeleteTopicsRequest::default().with_topic_names(vec![name(topic)]).with_timeout_ms(5_000)
 }
 
-fn alter_request(topic: &str, key: &'static str, value: &'static str) -> IncrementalAlterConfigsRequest {
+pub fn delete_records_request(topic: &str, before: i64) -> DeleteRecordsRequest {
+    let partition = DeleteRecordsPartition::default().with_partition_index(0).with_offset(before);
+    let topic = DeleteRecordsTopic::default().with_name(name(topic)).with_partitions(vec![partition]);
+    DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(5_000)
+}
+
+pub fn alter_request(topic: &str, key: &'static str, value: &'static str) -> IncrementalAlterConfigsRequest {
     const SET: i8 = 0;
     let config = AlterableConfig::default()
         .with_name(StrBytes::from_static_str(key))

@@ -1,19 +1,24 @@
-//! Tests of how a broker reports that its disk is full or has space again, and of how it treats clients while it is
-//! fenced because of a full disk.
+//! Tests of how a broker reports that its disk is full or has space again, of how it treats clients while it is fenced
+//! because of a full disk, and of deleting data while all disks are full.
 
 use std::path::Path;
 
-use crate::scenarios::client::{Client, disk, numbered};
+use crate::scenarios::client::{Client, alter_request, delete_records_request, delete_request, disk, numbered};
+use crate::scenarios::member::Member;
 use crate::scenarios::three_nodes::{
-    create_replicated_topic, create_topic_request, init_producer_id, run_cluster, until_fenced, wait_for,
+    create_replicated_topic, create_topic_request, init_producer_id, run_cluster, run_cluster_with, until_fenced,
+    wait_for,
 };
 use chronik_env::fs::Disk;
 use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::messages::{CreateTopicsRequest, InitProducerIdRequest};
+use chronik_sim::cluster::Options;
+use chronik_sim::script::{self, Brokers};
 use chronik_sim::standalone::{Standalone, simulate};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Duration, sleep, timeout};
 
+const COORDINATOR_NOT_AVAILABLE: i16 = 15;
 const KAFKA_STORAGE_ERROR: i16 = 56;
 const HTTP: (&str, &str) = ("http.listener", "0.0.0.0:9644");
 const NO_MIN_FREE_BYTES: (&str, &str) = ("log.dirs.min.free.bytes", "0");
@@ -57,6 +62,15 @@ fn leave_free(disk: &SimDisk, bytes: u64) -> u64 {
     let space = disk.space(Path::new("/data")).expect("the disk should be healthy");
     disk.set_capacity(space.total_bytes - space.free_bytes + bytes);
     space.total_bytes
+}
+
+/// Fills the disk as another application would, once the broker has reserved space for metadata. Returns the previous
+/// capacity.
+async fn fill(disk: &SimDisk) -> u64 {
+    while disk.placeholder_bytes(Path::new("/data/.reserve")).expect("the disk should be healthy") == 0 {
+        sleep(Duration::from_millis(100)).await;
+    }
+    leave_free(disk, 0)
 }
 
 #[test]
@@ -186,5 +200,92 @@ fn controller_with_full_disk_resigns_despite_stale_metadata() {
             .expect("the broker should start");
         until_fenced(&brokers, other, full).await;
         create_replicated_topic(&brokers, &[restarted, other]).await;
+    });
+}
+
+/// A way in which an operator frees disk space.
+#[derive(Clone, Copy, Debug)]
+enum Remedy {
+    DeleteTopic,
+    DeleteRecords,
+    LowerRetention,
+}
+
+/// Fills the disks of `nodes`, restarts the brokers if `restarts`, and checks that `remedy` deletes a segment on each.
+async fn free_space_on_full_disks(brokers: &Brokers, nodes: &[usize], restarts: bool, remedy: Remedy) {
+    create_replicated_topic(brokers, nodes).await;
+    let mut disks = Vec::new();
+    for &node in nodes {
+        let disk = brokers.with_cluster(move |cluster| cluster.disk(node)).await;
+        fill(&disk).await;
+        disks.push(disk);
+        // The record must be in the past on every broker's clock.
+        brokers.with_cluster(move |cluster| cluster.machine(node).set_clock_jump(3_600_000)).await;
+    }
+    if restarts {
+        for &node in nodes {
+            brokers.with_cluster(move |cluster| cluster.crash(node, CrashMode::Process)).await;
+        }
+        for &node in nodes {
+            brokers.with_cluster(move |cluster| cluster.start(node)).await;
+        }
+    }
+    let segment = Path::new("/data/t-0/00000000000000000000.log");
+    let has_segment = |disk: &SimDisk| disk.exists(segment).expect("the disk should be healthy");
+    // Leadership can move while the brokers discover that their disks are full, so the request goes to all of them.
+    let send = async |node: usize| {
+        let mut connection = brokers.connect(node).await;
+        match remedy {
+            Remedy::DeleteTopic => drop(connection.call(&delete_request("t"), 5).await),
+            Remedy::DeleteRecords => drop(connection.call(&delete_records_request("t", 1), 2).await),
+            Remedy::LowerRetention => drop(connection.call(&alter_request("t", "retention.ms", "1"), 1).await),
+        }
+    };
+    let freed = async {
+        while disks.iter().any(has_segment) {
+            for &node in nodes {
+                let _ = timeout(DETECTION_TIMEOUT, send(node)).await;
+            }
+            sleep(Duration::from_millis(500)).await;
+        }
+    };
+    let is_freed = timeout(Duration::from_secs(60), freed).await.is_ok();
+    let trace = brokers.with_cluster(|cluster| cluster.trace().take()).await.join("\n");
+    assert!(is_freed, "{remedy:?} should free space (restart: {restarts})\n{trace}");
+}
+
+#[test]
+fn data_can_be_deleted_while_all_disks_are_full() {
+    let settings = [NO_MIN_FREE_BYTES, ("log.retention.check.interval.ms", "500")];
+    for remedy in [Remedy::DeleteTopic, Remedy::DeleteRecords, Remedy::LowerRetention] {
+        for restarts in [false, true] {
+            let options = Options { settings: &settings, ..Options::new("standalone node with a full disk") };
+            script::simulate(1, options, async move |brokers| {
+                free_space_on_full_disks(&brokers, &[0], restarts, remedy).await;
+            })
+            .unwrap();
+            run_cluster_with(&settings, async move |brokers, nodes| {
+                free_space_on_full_disks(&brokers, &nodes, restarts, remedy).await;
+            });
+        }
+    }
+}
+
+#[test]
+fn records_and_offset_commits_do_not_use_the_reserve() {
+    let disk = disk();
+    let disk_handle = disk.clone();
+    simulate(&disk, &[HTTP, NO_MIN_FREE_BYTES], async move |broker| {
+        let mut client = Client::connect(&broker).await;
+        let mut member = Member::connect(&broker, "g").await;
+        client.create("t", &[]).await;
+        client.produce_all("t", &numbered("before", 0..1)).await;
+        let capacity = fill(&disk_handle).await;
+        client.alter_config("t", "retention.ms", "-1").await;
+        assert_eq!(client.produce("t", -1, "rejected").await.0, KAFKA_STORAGE_ERROR);
+        assert_eq!(member.commit("t", 1, "").await, COORDINATOR_NOT_AVAILABLE);
+        disk_handle.set_capacity(capacity);
+        wait_until_ready(&broker).await;
+        assert_eq!((client.produce("t", -1, "after").await.0, member.commit("t", 1, "").await), (0, 0));
     });
 }

@@ -6,14 +6,13 @@ use chronik_env::fs::read_file;
 use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule};
 use chronik_metadata::Image;
 use chronik_protocol::StrBytes;
-use chronik_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use chronik_protocol::messages::{DeleteRecordsRequest, GroupId, ListOffsetsRequest, OffsetFetchRequest, TopicName};
+use chronik_protocol::messages::{GroupId, ListOffsetsRequest, OffsetFetchRequest, TopicName};
 use chronik_sim::cluster::name;
 use chronik_sim::script::Brokers;
 use tokio::time::{Duration, sleep};
 
-use crate::scenarios::client::{Client, EARLIEST, LATEST, fetch_request};
+use crate::scenarios::client::{Client, EARLIEST, LATEST, delete_records_request, fetch_request};
 use crate::scenarios::member::Member;
 use crate::scenarios::three_nodes::{
     create_replicated_topic, run_cluster, run_cluster_with, until, until_fenced, wait_for,
@@ -42,10 +41,7 @@ async fn list_offset(brokers: &Brokers, node: usize, timestamp: i64, version: i1
 
 /// Deletes the records of topic `t` before `offset`, and returns the error code.
 async fn delete_records(brokers: &Brokers, node: usize, offset: i64) -> i16 {
-    let partition = DeleteRecordsPartition::default().with_offset(offset);
-    let topic = DeleteRecordsTopic::default().with_name(TopicName("t".into())).with_partitions(vec![partition]);
-    let request = DeleteRecordsRequest::default().with_topics(vec![topic]);
-    connect(brokers, node).await.call(&request, 2).await.topics[0].partitions[0].error_code
+    connect(brokers, node).await.call(&delete_records_request("t", offset), 2).await.topics[0].partitions[0].error_code
 }
 
 async fn until_only_isr_member(brokers: &Brokers, node: usize) {
