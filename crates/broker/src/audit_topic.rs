@@ -112,7 +112,7 @@ impl AuditTopicWriter {
         let image = self.controller.image();
         let topic = image.topic_by_id(AUDIT_TOPIC_ID).ok_or("the topic does not exist yet")?;
         let leader = topic.partition(0).ok_or("the audit log topic has no partition 0")?.leader;
-        let (mut batch, now_ms) = (BatchBuilder::new(), self.env.clock.wall_ms());
+        let (mut batch, now_ms) = (BatchBuilder::new(), self.env.clock.latest_wall_ms());
         events.iter().for_each(|event| batch.push(now_ms, None, Some(event), &[]));
         let batch = batch.build()?;
         if leader == self.settings.node_id() {

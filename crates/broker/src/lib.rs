@@ -46,6 +46,8 @@ mod start;
 
 mod maintenance;
 
+mod clock;
+
 mod http;
 
 mod network;

@@ -80,10 +80,10 @@ impl Broker {
         stopping: watch::Sender<bool>,
     ) -> Result<Arc<Broker>, StartError> {
         let min_insync_replicas = settings.setting(MIN_INSYNC_REPLICAS).map(|_| config.min_insync_replicas);
-        let node = phases::listen(env.clone(), settings, &config, Stop::new(&stopping)).await?;
+        let node = phases::listen(env, settings, &config, Stop::new(&stopping)).await?;
         let (metadata, epochs) = node.join_cluster(&config).await?;
         let components = node.assemble(metadata.controller, metadata.node, epochs.current, loggers);
-        components.recover_logs(&env, metadata.is_behind, epochs).await?;
+        components.recover_logs(&node.network.env, metadata.is_behind, epochs).await?;
         components.start_tasks(&node.network);
         components.initialize_cluster(&node.network, &config.initial_topics, min_insync_replicas).await?;
         components.serve_clients(&node.network);

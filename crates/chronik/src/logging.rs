@@ -25,6 +25,7 @@ const LOGGERS: &[&str] = &[
     "chronik_broker.audit_topic",
     "chronik_broker.backpressure.responses",
     "chronik_broker.budget",
+    "chronik_broker.clock",
     "chronik_broker.directory.checkpoints",
     "chronik_broker.directory.data_dir",
     "chronik_broker.directory.log_dirs",

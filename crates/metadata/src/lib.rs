@@ -31,6 +31,7 @@
 //! ```
 
 pub mod balance;
+pub mod cluster_time;
 pub mod controller;
 pub mod entry;
 pub mod error;

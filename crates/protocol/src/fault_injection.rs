@@ -35,11 +35,13 @@ pub enum Fault {
     CommittedOffsetUnconfirmed,
     /// The disk space that is reserved for metadata is never released, so nothing can be deleted on a full disk.
     NoMetadataReserve,
+    /// Each node uses its own wall clock, even if the other nodes disagree with it.
+    LocalClockTrusted,
 }
 
 impl Fault {
     /// All faults that can be injected.
-    pub const ALL: [Fault; 12] = [
+    pub const ALL: [Fault; 13] = [
         Fault::ProducersUnknownToNewLeader,
         Fault::DeletedTopicLogReused,
         Fault::ElectionIgnoresLogs,
@@ -52,6 +54,7 @@ impl Fault {
         Fault::LatestOffsetUnconfirmed,
         Fault::CommittedOffsetUnconfirmed,
         Fault::NoMetadataReserve,
+        Fault::LocalClockTrusted,
     ];
 }
 

@@ -12,7 +12,7 @@ pub enum Lane {
     Groups,
     /// The administrative requests of clients.
     Admin,
-    /// Broker heartbeats and quorum status queries, which do not wait for a metadata commit.
+    /// Broker heartbeats, clock reports and quorum status queries, which do not wait for a metadata commit.
     Heartbeats,
 }
 

@@ -194,6 +194,7 @@ impl Plan {
             ("broker.replacement.timeout.ms", number(&[3_000, 900_000, 900_000, 900_000])),
             ("unclean.recovery.timeout.ms", if loses_data { "-1" } else { "5000" }.to_owned()),
             ("metadata.log.max.record.bytes.between.snapshots", number(&[3_000, 20_000, 20 << 20])),
+            ("replica.high.watermark.checkpoint.interval.ms", number(&[500, 5_000])),
             ("replica.lag.time.max.ms", number(&[1_500, 30_000])),
             ("leader.imbalance.check.interval.seconds", number(&[1, 3, 300])),
             ("group.min.session.timeout.ms", "1000".to_owned()),

@@ -132,7 +132,8 @@ impl Partitions {
             min_cleanable_dirty_ratio: config.min_cleanable_dirty_ratio,
             min_compaction_lag_ms: config.min_compaction_lag_ms,
             max_compaction_lag_ms: config.max_compaction_lag_ms,
-            delete_retention_ms: config.delete_retention_ms,
+            // A tombstone's delete horizon is stored, so it must count from the latest possible time.
+            delete_retention_ms: config.delete_retention_ms.saturating_add(self.env.clock.uncertainty_ms()),
             removal_offset: 0,
             checks_tombstones: false,
             dedupe_buffer_bytes: self.settings.config().log_cleaner_dedupe_buffer_bytes,

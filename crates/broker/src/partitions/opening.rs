@@ -44,7 +44,7 @@ impl Partitions {
             return Err(io(io::Error::other("the data directory has failed")));
         }
         let config = Arc::new(self.topic_config(image, topic.as_str()));
-        let (node_id, now_ms) = (self.settings.node_id(), self.env.clock.wall_ms());
+        let (node_id, now_ms) = (self.settings.node_id(), self.env.clock.latest_wall_ms());
         let replica = replica_options(node_id, metadata, &config);
         if replica.is_some() && !self.dir.check_in_place() {
             // The replica would appear to have lost its files, and would recreate them in the wrong place.
@@ -123,6 +123,9 @@ impl Partitions {
     }
 
     pub(super) fn log_options(&self, config: &TopicConfig) -> LogOptions {
+        // An append checks its producer's state against the latest possible time.
+        let producer_id_expiration_ms =
+            self.settings.config().producer_id_expiration_ms.saturating_add(self.env.clock.uncertainty_ms());
         LogOptions {
             segment_bytes: config.segment_bytes,
             segment_ms: match config.cleanup_policy.compact {
@@ -136,7 +139,7 @@ impl Partitions {
             retention_ms: config.retention_ms,
             retention_bytes: config.retention_bytes,
             delete: config.cleanup_policy.delete,
-            producer_id_expiration_ms: self.settings.config().producer_id_expiration_ms,
+            producer_id_expiration_ms,
             ..LogOptions::default()
         }
     }

@@ -17,6 +17,7 @@ use crate::audit::Audit;
 use crate::audit_topic::AuditTopicWriter;
 use crate::backpressure::{RequestMemory, ResponseMemory};
 use crate::budget::ExpiringBudget;
+use crate::clock::ClusterClock;
 use crate::directory::{Checkpoints, DataDir, ReservingDisk};
 use crate::error::StartError;
 use crate::groups::Groups;
@@ -47,6 +48,7 @@ pub(super) struct Node {
     pub(super) network: Arc<Network>,
     pub(super) dir: Arc<DataDir>,
     disk: ReservingDisk,
+    clock: Arc<ClusterClock>,
     checkpoints: Arc<Checkpoints>,
     /// The bound addresses, in the order of the configured listeners.
     pub(super) addresses: Vec<SocketAddr>,
@@ -73,7 +75,8 @@ pub(super) async fn listen(
     stop: Stop,
 ) -> Result<Node, StartError> {
     let disk = ReservingDisk::new(env.disk.clone(), config.data_dir.clone(), config.reserved_bytes);
-    let env = Env { disk: Arc::new(disk.clone()), ..env };
+    let clock = Arc::new(ClusterClock::new(env.clock.clone()));
+    let env = Env { disk: Arc::new(disk.clone()), clock: clock.clone(), ..env };
     let tls = TlsListeners::load(&env, config)?;
     let identity_providers = IdentityProviders::start(&env, config, &stop).await?;
     let peers = Peers::new(&env, config)?;
@@ -109,12 +112,12 @@ pub(super) async fn listen(
     if let Some((_, listener)) = http {
         http::serve(&network, &http_state, listener);
     }
-    Ok(Node { network, dir, disk, checkpoints, addresses, http_address, http_state })
+    Ok(Node { network, dir, disk, clock, checkpoints, addresses, http_address, http_state })
 }
 
 impl Node {
-    /// Opens the metadata log, joins or forms a cluster, and registers with the controller. Also returns the broker
-    /// epochs.
+    /// Opens the metadata log, joins or forms a cluster, registers with the controller and waits for the cluster's
+    /// time. Also returns the broker epochs.
     pub(super) async fn join_cluster(
         &self,
         config: &BrokerConfig,
@@ -130,6 +133,7 @@ impl Node {
                 metadata::open(&network.env, config, dir, checkpoints, &network.peers, addresses, incarnation_id)
                     .await?;
             network.settings.set_node_id(started.node.node_id);
+            self.clock.start(&*network.env.tasks, started.node.node_id, started.controller.clone(), &network.stop);
             // The leader does not resend entries that this node has acknowledged, so a node that has lost them without
             // noticing cannot finish registering.
             let can_rejoin = !started.node.rejoin_addresses.is_empty();
@@ -142,6 +146,7 @@ impl Node {
             if let Some(epochs) = epochs {
                 // The quorum has accepted this node's log, so the node no longer reports that the log is a copy.
                 network.peers.set_discovery_info(started.node.discovery_info(Some(dir.identity().cluster_id.as_str())));
+                self.clock.wait_until_synchronized().await;
                 return Ok((started, epochs));
             }
             // Closing the log records the loss, so the next attempt replaces the log.

@@ -25,7 +25,7 @@ impl Controller {
 }
 
 impl Image {
-    fn voters(&self) -> impl Iterator<Item = &QuorumMember> {
+    pub(crate) fn voters(&self) -> impl Iterator<Item = &QuorumMember> {
         self.quorum().filter(|member| member.role == QuorumMember::VOTER)
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_env::net::BoxFuture;
+use chronik_metadata::cluster_time::ClockReport;
 use chronik_metadata::request::{BrokerHeartbeat, Request, Response};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use serde::de::DeserializeOwned;
@@ -42,6 +43,8 @@ pub(crate) enum ForwardedRequest {
     Heartbeat(BrokerHeartbeat),
     /// A query for the quorum members' progress. See [`ControllerHandle::members`].
     Members,
+    /// See [`ControllerHandle::exchange_time`].
+    Time(ClockReport),
 }
 
 /// The controller's response to a forwarded request.
@@ -90,7 +93,7 @@ impl ForwardedRequest {
     pub fn lane(&self) -> Lane {
         match self {
             ForwardedRequest::Submit { request, .. } => Lane::of(request),
-            ForwardedRequest::Heartbeat(_) | ForwardedRequest::Members => Lane::Heartbeats,
+            ForwardedRequest::Heartbeat(_) | ForwardedRequest::Members | ForwardedRequest::Time(_) => Lane::Heartbeats,
         }
     }
 }
@@ -126,6 +129,12 @@ impl ControllerHandle {
                 let controller = self.clone();
                 Some(Box::pin(async move {
                     encode(&ForwardedResponse { offset: -1, result: controller.request_members(true).await })
+                }))
+            }
+            ForwardedRequest::Time(report) => {
+                let controller = self.clone();
+                Some(Box::pin(async move {
+                    encode(&ForwardedResponse { offset: -1, result: controller.send_time(report, true).await })
                 }))
             }
             ForwardedRequest::Heartbeat(heartbeat) => {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_metadata::Image;
+use chronik_metadata::cluster_time::{ClockReport, ClusterTime};
 use chronik_metadata::controller::ControllerConfig;
 use chronik_metadata::error::{
     AclError, AllocateProducerIdsError, AlterPartitionError, AlterQuotasError, AlterScramError, ChangeLogStartError,
@@ -65,7 +66,8 @@ impl Default for ControllerOptions {
 /// The reason that a request to the controller produced no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum SubmitError {
-    /// The request was not processed because a queue is full. It can be retried.
+    /// The request was not processed because a queue is full, or because a new controller does not know the time yet.
+    /// It can be retried.
     #[error("the controller's request queue is full")]
     Busy,
     /// The request was not committed. It can be retried on the active controller.
@@ -176,6 +178,7 @@ pub struct MemberState {
 pub(crate) type Reply = oneshot::Sender<Result<Response, SubmitError>>;
 pub(crate) type HeartbeatResult = Result<Result<HeartbeatResponse, HeartbeatError>, SubmitError>;
 pub(crate) type HeartbeatReply = oneshot::Sender<HeartbeatResult>;
+pub(crate) type TimeResult = Result<Option<ClusterTime>, SubmitError>;
 
 /// The node that a request came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -202,6 +205,7 @@ impl RequestOrigin {
 pub(crate) enum UrgentMessage {
     Heartbeat { heartbeat: BrokerHeartbeat, reply: HeartbeatReply, is_forwarded: bool },
     Members { reply: oneshot::Sender<Result<Vec<MemberState>, SubmitError>>, is_forwarded: bool },
+    Time { report: ClockReport, reply: oneshot::Sender<TimeResult>, is_forwarded: bool },
     Shutdown,
 }
 
@@ -312,6 +316,22 @@ impl ControllerHandle {
     pub(crate) async fn send_heartbeat(&self, heartbeat: BrokerHeartbeat, is_forwarded: bool) -> HeartbeatResult {
         let (reply, response) = oneshot::channel();
         self.urgent.try_send(UrgentMessage::Heartbeat { heartbeat, reply, is_forwarded }).map_err(queue_error)?;
+        response.await.unwrap_or(Err(SubmitError::Stopping))
+    }
+
+    /// Reports this node's clock to the active controller, and returns the cluster's time if this node should adopt it.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SubmitError`] if the queue is full, the node is shutting down, or no active controller responds.
+    pub async fn exchange_time(&self, report: ClockReport) -> Result<Option<ClusterTime>, SubmitError> {
+        self.send_time(report, false).await
+    }
+
+    /// Sends a clock report. One that another node has forwarded is not forwarded again.
+    pub(crate) async fn send_time(&self, report: ClockReport, is_forwarded: bool) -> TimeResult {
+        let (reply, response) = oneshot::channel();
+        self.urgent.try_send(UrgentMessage::Time { report, reply, is_forwarded }).map_err(queue_error)?;
         response.await.unwrap_or(Err(SubmitError::Stopping))
     }
 

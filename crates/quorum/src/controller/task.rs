@@ -23,7 +23,8 @@ use crate::StartError;
 use crate::lane::Lane;
 use crate::log::{LeaderInfo, MetadataLog};
 
-/// The capacity of the queue of urgent messages. Each node has one heartbeat and a few status queries in flight.
+/// The capacity of the queue of urgent messages. Each node has one heartbeat, one clock report and a few status
+/// queries in flight.
 const MAX_URGENT_MESSAGES: usize = 4096;
 /// The time in milliseconds that the task may spend on requests before it lets Raft and the other tasks of its thread
 /// run.
@@ -126,6 +127,9 @@ impl ControllerLoop {
                     UrgentMessage::Members { reply, is_forwarded } => {
                         self.forward_request(leader, ForwardedRequest::Members, reply, is_forwarded, None);
                     }
+                    UrgentMessage::Time { report, reply, is_forwarded } => {
+                        self.forward_request(leader, ForwardedRequest::Time(report), reply, is_forwarded, None);
+                    }
                     UrgentMessage::Shutdown => self.inbox.close(),
                 },
                 submission = self.inbox.recv(|_| true), if !is_deferring || self.inbox.is_closed() => {
@@ -212,6 +216,7 @@ impl ControllerLoop {
                 Some(message) = self.urgent.recv() => match message {
                     UrgentMessage::Heartbeat { heartbeat, reply, .. } => term.heartbeat(heartbeat, reply),
                     UrgentMessage::Members { reply, .. } => drop(reply.send(Ok(term.members()))),
+                    UrgentMessage::Time { report, reply, .. } => drop(reply.send(Ok(term.exchange_time(report)))),
                     UrgentMessage::Shutdown => self.inbox.close(),
                 },
                 () = sleep(due_in) => term.tick(),

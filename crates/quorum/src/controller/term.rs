@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use chronik_env::Env;
 use chronik_env::net::BoxFuture;
+use chronik_metadata::cluster_time::{ClockReport, ClockReports, ClusterTime};
 use chronik_metadata::controller::{Controller, Decision, TickResult};
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::{Activate, BrokerHeartbeat};
@@ -60,6 +61,7 @@ pub(crate) struct ActiveController {
     log: Arc<dyn MetadataLog>,
     epoch: LeaderEpoch,
     controller: Controller,
+    clocks: ClockReports,
     in_flight: Option<InFlightProposal>,
     /// The metadata log entries collected for the next write to the log.
     entries: Vec<Vec<Record>>,
@@ -86,6 +88,7 @@ impl ActiveController {
         let image = Image::clone(&log.image());
         ActiveController {
             controller: Controller::new(env.random.next_u64(), epoch, image, options.rules.clone()),
+            clocks: ClockReports::new(env.clock.monotonic_ms()),
             next_tick_ms: Some(env.clock.monotonic_ms()),
             env,
             log,
@@ -122,11 +125,16 @@ impl ActiveController {
 
     /// Returns an error if `request` must not be processed now.
     fn admit(&self, request: &Request) -> Result<(), SubmitError> {
+        let is_group_change = Lane::of(request) == Lane::Groups;
         // Offset commits would use up the disk space that is reserved for deletions (decision 0048).
-        if Lane::of(request) == Lane::Groups && (self.env.disk.is_using_reserve() || self.controller.needs_full_disk())
-        {
+        if is_group_change && (self.env.disk.is_using_reserve() || self.controller.needs_full_disk()) {
             let reason = "the remaining disk space is reserved for deleting topics and records".to_owned();
             return Err(SubmitError::OutOfResources { reason });
+        }
+        // Groups, offsets and tokens expire by the time that the controller stores in them.
+        let is_token_change = matches!(request, Request::CreateDelegationToken(_) | Request::ChangeDelegationToken(_));
+        if (is_group_change || is_token_change) && !self.env.clock.is_synchronized() {
+            return Err(SubmitError::Busy);
         }
         Ok(())
     }
@@ -137,7 +145,7 @@ impl ActiveController {
         }
         let responds_before_commit = request.responds_before_commit();
         let is_unclean = matches!(&request, Request::ElectLeaders(election) if election.unclean);
-        let Decision { records, response } = self.controller.handle(self.env.clock.wall_ms(), request);
+        let Decision { records, response } = self.controller.handle(self.env.clock.latest_wall_ms(), request);
         if let (true, Response::ElectLeaders(elected)) = (is_unclean, &response) {
             brokers::report_unclean_elections(elected, self.controller.pending_image(), self.log.metrics());
         }
@@ -173,6 +181,11 @@ impl ActiveController {
         let now_ms = self.env.clock.monotonic_ms();
         let _ = reply.send(Ok(self.controller.heartbeat(now_ms, &self.log.image(), heartbeat)));
         self.next_tick_ms = Some(now_ms);
+    }
+
+    /// Records a node's clock report, and returns the time that the node should adopt.
+    pub fn exchange_time(&mut self, report: ClockReport) -> Option<ClusterTime> {
+        self.clocks.exchange(self.env.clock.monotonic_ms(), &self.log.image(), report)
     }
 
     /// Returns the replication status of each quorum member.
@@ -212,7 +225,8 @@ impl ActiveController {
         let unresponsive: BTreeSet<_> = unresponsive.collect();
         let members = image.quorum().filter(|member| unresponsive.contains(&member.member_id));
         self.controller.set_unreachable_brokers(members.map(|member| member.node_id).collect());
-        self.controller.set_wall_clock(self.env.clock.wall_ms());
+        // No delegation token expires at time 0.
+        self.controller.set_wall_clock(if self.env.clock.is_synchronized() { self.env.clock.wall_ms() } else { 0 });
         let TickResult { records, next_ms, elections } = self.controller.tick(now_ms);
         brokers::report_elections(&elections, self.controller.pending_image(), self.log.metrics());
         let silence_ms = |broker| self.controller.silence_ms(broker, now_ms);

@@ -216,10 +216,11 @@ async fn append_partition(
         .in_order(partitions.open(topic, index, Partitions::get_leader))
         .await
         .map_err(|e| reject(topics::deleted_topic_error(e, cx.version() >= FIRST_WITH_TOPIC_IDS), None))?;
-    let now_ms = cx.broker.env.clock.wall_ms();
+    let now_ms = cx.broker.env.clock.latest_wall_ms();
     let config = partition.config();
     let mut rules = produce_rules(&cx.broker.settings.config(), &config, cx.version());
     rules.max_decompressed_bytes = rules.max_decompressed_bytes.min(max_decompressed_bytes);
+    rules.timestamp_before_max_ms = rules.timestamp_before_max_ms.saturating_add(cx.broker.env.clock.uncertainty_ms());
     let size = records.len();
     let batch = validate::validate(records, &rules, now_ms).map_err(|e| invalid(&e))?;
     if batch.header.is_transactional() {

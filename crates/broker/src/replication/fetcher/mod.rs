@@ -222,7 +222,7 @@ impl Fetcher {
     async fn process_response(&self, mut session: ReplicaFetchSession, response: FetchResponse) -> ReplicaFetchSession {
         let (context, topic_count) = (self.context.clone(), response.responses.len());
         let apply = move || {
-            session.handle_response(response, context.env.clock.wall_ms(), &context.throttle);
+            session.handle_response(response, context.env.clock.latest_wall_ms(), &context.throttle);
             session
         };
         match blocking_on(&*self.context.env.tasks, Pool::Replication, apply).await {

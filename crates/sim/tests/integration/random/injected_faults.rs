@@ -1,7 +1,7 @@
 //! Checks that the random simulation finds each deliberately injected bug.
 
 use chronik_protocol::fault_injection::{Fault, inject};
-use chronik_sim::plan::{FaultKind, Plan, Workload};
+use chronik_sim::plan::{FaultKind, Finale, Plan, Workload};
 
 use crate::seeds::env_number;
 
@@ -17,6 +17,11 @@ fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
         Fault::ProducersUnknownToNewLeader => (plan.nodes > 1, &["D5"]),
         Fault::DeletedTopicLogReused => (has(Workload::RecreatedTopic), &["D"]),
         Fault::ElectionIgnoresLogs | Fault::IncompleteReplicaLeads => (corrupts, &["D"]),
+        Fault::ReplicaLossUnnoticed | Fault::LocalLogStartTrusted => (corrupts, &["D"]),
+        Fault::LatestOffsetUnconfirmed => (plan.nodes > 1 && has(Workload::ListOffsets), &["D13"]),
+        Fault::CommittedOffsetUnconfirmed => (plan.nodes > 1 && has(Workload::Group), &["G1"]),
+        Fault::NoMetadataReserve => (plan.finale == Some(Finale::AllDisksFull), &["L3"]),
+        Fault::LocalClockTrusted => (plan.nodes > 2 && plan.kinds.contains(&FaultKind::WrongClock), &["D", "G1"]),
         Fault::LossyVoterVotes => (corrupts || plan.kinds.contains(&FaultKind::Restore), &["M", "G1"]),
         Fault::TombstonesRemovedEarly => (plan.nodes > 1 && has(Workload::Compaction), &["D14"]),
         Fault::OutdatedStrayReused => {

@@ -1,4 +1,4 @@
-//! Tests that the offsets that clients see never go backward.
+//! Tests that the offsets that clients see never go backward, and that one wrong clock expires nothing early.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use chronik_metadata::Image;
 use chronik_protocol::StrBytes;
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use chronik_protocol::messages::{GroupId, ListOffsetsRequest, OffsetFetchRequest, TopicName};
-use chronik_sim::cluster::name;
+use chronik_sim::cluster::{Cluster, name};
 use chronik_sim::script::Brokers;
 use tokio::time::{Duration, sleep};
 
@@ -170,4 +170,66 @@ fn former_coordinator_does_not_return_an_outdated_offset() {
         let request = OffsetFetchRequest::default().with_group_id(GroupId(StrBytes::from_static_str(group)));
         assert_eq!(connect(&brokers, coordinator).await.call(&request, 5).await.error_code, NOT_COORDINATOR);
     });
+}
+
+/// Sets a broker's wall clock to the true time plus `error_ms`.
+async fn set_clock_error(brokers: &Brokers, node: usize, error_ms: i64) {
+    let set = move |cluster: &mut Cluster| {
+        let machine = cluster.machine(node);
+        machine.set_clock_jump(0);
+        machine.set_clock_jump(error_ms - machine.wall_offset_ms());
+    };
+    brokers.with_cluster(set).await;
+}
+
+/// The broker with the wrong clock is the controller, the leader and the coordinator. If the cluster restarts, only one
+/// other broker returns, so the two cannot tell whose clock is wrong.
+#[test]
+fn one_wrong_clock_expires_nothing_and_rejects_no_records() {
+    const MONTH_MS: i64 = 30 * 86_400_000;
+    let settings = [("log.retention.check.interval.ms", "200"), ("offsets.retention.check.interval.ms", "200")];
+    for (error_ms, restarts) in [(MONTH_MS, false), (-MONTH_MS, false), (MONTH_MS, true), (-MONTH_MS, true)] {
+        let trace = run_cluster_with(&settings, async move |brokers, nodes| {
+            let [wrong, other, third] = nodes;
+            for node in nodes {
+                set_clock_error(&brokers, node, 0).await;
+            }
+            // The brokers adopt an earlier time only after it has lasted for a few seconds.
+            sleep(Duration::from_secs(8)).await;
+            create_replicated_topic(&brokers, &[wrong]).await;
+            set_clock_error(&brokers, wrong, error_ms).await;
+            if restarts {
+                for node in nodes {
+                    brokers.with_cluster(move |cluster| cluster.crash(node, CrashMode::Process)).await;
+                }
+                for node in [wrong, other] {
+                    brokers.with_cluster(move |cluster| cluster.start(node)).await;
+                }
+                brokers.wait_for_start(wrong).await.expect("the broker should start");
+                brokers.wait_for_start(other).await.expect("the broker should start");
+                until_fenced(&brokers, wrong, third).await;
+            }
+            let mut client = connect(&brokers, wrong).await;
+            let is_accepted = async { while client.produce("t", -1, "second").await.0 != 0 {} };
+            wait_for(&brokers, "a record with the true time is accepted", is_accepted).await;
+            let commit = async {
+                loop {
+                    for group in GROUPS {
+                        let mut member = Member::new(brokers.connect(wrong).await, group);
+                        if member.commit("t", 1, "").await == 0 {
+                            return member;
+                        }
+                    }
+                }
+            };
+            let mut member = wait_for(&brokers, "the broker accepts an offset commit", commit).await;
+            for error_ms in [error_ms, 0] {
+                set_clock_error(&brokers, wrong, error_ms).await;
+                sleep(Duration::from_secs(3)).await;
+                assert_eq!(client.read_all("t").await, ["first", "second"]);
+                assert_eq!(member.committed("t").await.0, 1);
+            }
+        });
+        assert!(trace.iter().any(|line| line.contains("this node's clock is wrong")), "{}", trace.join("\n"));
+    }
 }
