@@ -136,11 +136,14 @@ pub(crate) fn start(broker: &Arc<MaintenanceContext>) {
     schedule_blocking(broker, Pool::Background, scan_lock, retention_interval, |broker| {
         broker.partitions.apply_retention(&broker.controller.image())
     });
-    schedule_with_delay(
-        broker,
-        |_| CHECK_INTERVAL,
-        |broker| async move { broker.partitions.advance_log_starts().await },
-    );
+    let shared = broker.clone();
+    let log_start_loop = async move {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            shared.partitions.advance_log_starts().await;
+        }
+    };
+    broker.stop.spawn(&*broker.env.tasks, Box::pin(log_start_loop));
 }
 
 /// Runs `work` on `pool` every `period`. Tasks that share `lock` never run concurrently.

@@ -298,6 +298,10 @@ impl File for ReservingFile {
         self.file.is_linked()
     }
 
+    fn identity(&self) -> Option<u64> {
+        self.inner.identity()
+    }
+
     fn prefetch(&self, offset: u64, len: usize) {
         self.file.prefetch(offset, len);
     }

@@ -33,6 +33,7 @@ pub fn log_dir() -> PathBuf {
 pub fn options(seed: u64) -> LogOptions {
     LogOptions {
         oversized_batch_bytes: 0,
+        replica: None,
         max_leader_epoch: i32::MAX,
         segment_bytes: [4000, 5000, 8000, 40_000][(seed % 4) as usize],
         segment_ms: 500,
