@@ -247,6 +247,14 @@ impl Follower {
         OffsetChanges { high_watermark: advanced, log_start: (log_start > log.start).then_some(log_start) }
     }
 
+    /// Raises the high watermark to a new log start offset, and returns whether it advanced. The metadata can delete
+    /// records before the leader has reported them as committed.
+    pub fn on_log_start(&mut self, log_start: Offset) -> bool {
+        let before = self.high_watermark;
+        self.high_watermark = before.max(log_start);
+        self.high_watermark > before
+    }
+
     /// Clamps the high watermark to `log` after a truncation or reset. Truncation removes whole batches, so the log may
     /// end before the requested offset.
     pub fn on_truncate(&mut self, log: &LogState) {

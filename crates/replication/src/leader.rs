@@ -112,7 +112,7 @@ pub struct Leader {
     /// The offset below which the leader has flushed all records. Never greater than `log_end`.
     flushed: Offset,
     /// The high watermark. It never decreases, and every member of the maximal ISR (committed or proposed) has flushed
-    /// up to it.
+    /// up to it, except for records that are deleted.
     pub(crate) high_watermark: Offset,
     min_insync_replicas: i32,
     /// The replication factor, which is the upper bound on the effective `min.insync.replicas`. See
@@ -127,6 +127,10 @@ pub struct Leader {
 impl Leader {
     /// Creates the leader for `assignment.leader_epoch`. `high_watermark` is the replica's last known or checkpointed
     /// high watermark. It does not advance until all in-sync followers have fetched in this epoch.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `log` is flushed beyond its end.
     pub fn new(
         id: BrokerId,
         assignment: &Assignment<'_>,
@@ -135,6 +139,7 @@ impl Leader {
         min_insync_replicas: i32,
         now_ms: i64,
     ) -> Self {
+        assert!(log.flushed <= log.end, "flushed offset {} is beyond the log end offset {}", log.flushed, log.end);
         let mut leader = Leader {
             id,
             epoch: assignment.leader_epoch,
@@ -239,6 +244,14 @@ impl Leader {
         self.maybe_advance_high_watermark()
     }
 
+    /// Raises the high watermark to a new log start offset, and returns whether it advanced. The metadata can delete
+    /// records that a new leader does not yet know to be committed.
+    pub fn on_log_start(&mut self, log_start: Offset) -> bool {
+        let before = self.high_watermark;
+        self.high_watermark = before.max(log_start.min(self.log_end));
+        self.high_watermark > before
+    }
+
     /// Validates a follower's fetch and records that the follower has flushed all records below the fetch offset.
     /// `epoch_end` looks up where an epoch ends in the leader's log.
     ///
@@ -319,7 +332,10 @@ impl Leader {
         if advanced {
             self.high_watermark = flushed_by_all;
         }
-        debug_assert!(self.high_watermark <= self.log_end);
+        assert!(
+            self.high_watermark.max(self.flushed).max(self.epoch_start) <= self.log_end,
+            "an offset is beyond the log end offset: {self:?}"
+        );
         advanced
     }
 }

@@ -37,7 +37,7 @@ const SMALL_SEGMENT_BYTES: u64 = 32 << 10;
 ///
 /// Invariants:
 ///
-/// - Log start offset ≤ synced offset ≤ log end offset.
+/// - Neither the log start offset nor the synced offset exceeds the log end offset, unless the log has failed.
 /// - All records below the synced offset are durable.
 /// - Leader appends leave no offset gaps.
 /// - An offset is reused only after a truncation or reset.
@@ -139,7 +139,18 @@ impl Log {
             unsynced: PendingWrites::default(),
         };
         log.publish_epochs();
+        log.assert_invariants();
         Ok((log, recovery))
+    }
+
+    /// Asserts the order of the log's offsets. Call this after changing one of them.
+    pub(crate) fn assert_invariants(&self) {
+        let (start, synced, end) = (self.shared.log_start(), self.synced_offset, self.shared.end());
+        assert!(
+            self.failed || (start <= end && synced <= end),
+            "the log start offset {start} or the synced offset {synced} exceeds the log end offset {end} in {}",
+            self.shared.dir.display()
+        );
     }
 
     /// Returns the log start offset, which is the first readable offset.
@@ -243,12 +254,14 @@ impl Log {
 
     /// Appends a batch that has already been validated.
     pub(crate) fn write(&mut self, header: &BatchHeader, body: &[u8], now_ms: i64) -> Result<(), AppendError> {
+        assert!(header.base_offset >= self.shared.end(), "a batch must not start below the log end offset");
         self.write_to_segment(header, body, (HEADER_LEN + body.len()) as u64, now_ms).inspect_err(|e| {
             if let AppendError::ResourceExhausted(error) = e {
                 self.shared.files.close_files_after(error);
             }
         })?;
         self.on_append(header, now_ms);
+        self.assert_invariants();
         Ok(())
     }
 
@@ -529,6 +542,7 @@ impl Log {
     pub fn complete_sync(&mut self, ticket: &SyncTicket) {
         if self.unsynced.complete(ticket) {
             self.synced_offset = self.synced_offset.max(ticket.end_offset());
+            self.assert_invariants();
         }
     }
 
@@ -600,6 +614,7 @@ impl Log {
             return;
         }
         self.shared.set_log_start(offset);
+        self.assert_invariants();
         if self.epochs.truncate_start(offset) {
             self.changed = true;
             self.publish_epochs();

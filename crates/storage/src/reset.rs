@@ -12,6 +12,7 @@ use chronik_env::fs::{Dir, OpenMode, is_resource_exhausted};
 
 use crate::epochs::{self, EpochCache};
 use crate::error::ChangeError;
+use crate::listing::Listing;
 use crate::log::Log;
 use crate::producers::ProducerStates;
 use crate::segment::Segment;
@@ -32,10 +33,15 @@ impl Log {
     /// # Errors
     ///
     /// Returns [`ChangeError::Failed`] if the log has already failed. An I/O error fails the log, unless the cause is a
-    /// full disk or the open file limit, in which case the log is unchanged.
+    /// full disk or the open file limit, in which case the log is unchanged. It is also unchanged if `offset` is above
+    /// 2^60.
     pub fn truncate_fully_and_start_at(&mut self, offset: i64, now_ms: i64) -> Result<(), ChangeError> {
         if self.failed {
             return Err(ChangeError::Failed);
+        }
+        // The offset comes from another node. Appends to such a log could overflow its offsets.
+        if offset > Listing::MAX_OFFSET {
+            return Err(io::Error::other(format!("offset {offset} is too large to start a log")).into());
         }
         self.reset_to(offset, now_ms).inspect_err(|error| self.failed |= !is_resource_exhausted(error))?;
         Ok(())
@@ -50,6 +56,7 @@ impl Log {
         }
         self.shared.set_bounds(offset);
         self.synced_offset = offset;
+        self.assert_invariants();
         self.epochs = EpochCache::default();
         self.publish_epochs();
         self.producers = ProducerStates::new(self.options.producer_id_expiration_ms);

@@ -117,6 +117,7 @@ impl Log {
         self.publish_epochs();
         (self.appendable, self.first_timestamp, self.changed) = (true, None, true);
         self.synced_offset = point.end;
+        self.assert_invariants();
         Ok(())
     }
 

@@ -26,8 +26,9 @@ const LOCK: &str = ".lock";
 /// Name of the file that the disk check writes and fsyncs. Its contents have no meaning.
 const PROBE: &str = ".probe";
 /// File names that may exist in a directory that still counts as new: file system artifacts, version control
-/// placeholders, and `secure`, which holds the credentials for joining a cluster.
-const ALLOWED_IN_NEW_DIRECTORY: [&str; 6] = [".DS_Store", ".gitignore", ".gitkeep", ".keep", "lost+found", "secure"];
+/// placeholders, the space reserved for metadata, and `secure`, which holds the credentials for joining a cluster.
+const ALLOWED_IN_NEW_DIRECTORY: [&str; 7] =
+    [".DS_Store", ".gitignore", ".gitkeep", ".keep", ".reserve", "lost+found", "secure"];
 /// Name of the clean shutdown marker, the same as Kafka's. It is written as the last step of a clean shutdown and
 /// removed at startup.
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";

@@ -299,7 +299,7 @@ impl File for ReservingFile {
     }
 
     fn identity(&self) -> Option<u64> {
-        self.inner.identity()
+        self.file.identity()
     }
 
     fn prefetch(&self, offset: u64, len: usize) {

@@ -11,6 +11,7 @@ mod duties;
 mod elections;
 mod features;
 mod groups;
+mod invariants;
 mod log_comparison;
 mod partitions;
 mod preferred;
@@ -40,6 +41,7 @@ use crate::request::{
 };
 use compaction::CompactionReports;
 use duties::Duties;
+use invariants::ChangedPartitions;
 use replacements::{Replacements, replacement_timeout_ms};
 use sessions::{BrokerSessions, BrokerTransitions};
 use unclean_recovery::UncleanRecovery;
@@ -476,7 +478,9 @@ impl<'a> EntryBuilder<'a> {
     /// Adds `records` to the log entry being built and applies them to its image, without checking the entry size
     /// limit. The caller must ensure that their size is bounded.
     fn add_unchecked(&mut self, records: Vec<Record>) {
+        let changed = ChangedPartitions::before(&self.image, &records);
         self.image.apply(self.offset, self.epoch, &records);
+        changed.assert_valid_in(&self.image);
         self.records.extend(records);
     }
 

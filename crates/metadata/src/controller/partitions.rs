@@ -37,7 +37,7 @@ impl EntryBuilder<'_> {
         };
         let id = Id::from(topic.id);
         let current = topic.partitions().len() as i32;
-        let replication_factor = topic.partition(0).map_or(1, |partition| partition.target_replicas().count());
+        let replication_factor = topic.partition(0).map_or(1, |partition| partition.target_replicas().count().max(1));
         if request.count <= current {
             return Err(CreatePartitionsError::NotIncreased { current, requested: request.count });
         }

@@ -50,7 +50,7 @@ use crate::hash::Fnv128;
 use crate::record::{DelegationTokenRecord, Endpoint, QuorumMember};
 use groups::Groups;
 use load::BrokerLoads;
-use partition::Interner;
+pub(crate) use partition::Interner;
 use quotas::ClientQuotas;
 use tombstones::Tombstones;
 use topics::Topics;

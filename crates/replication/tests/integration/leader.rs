@@ -89,6 +89,13 @@ fn high_watermark_resumes_from_checkpoint() {
 }
 
 #[test]
+fn high_watermark_is_raised_to_the_log_start_offset() {
+    let mut leader = new_leader(2, &[1, 2], 20, 8, 1);
+    let after = [5, 12, 30].map(|log_start| (leader.on_log_start(log_start), leader.high_watermark()));
+    assert_eq!(after, [(false, 8), (true, 12), (true, 20)]);
+}
+
+#[test]
 fn slowest_isr_member_limits_high_watermark() {
     let mut leader = new_leader(3, &[1, 2, 3], 5, 5, 1);
     write(&mut leader, 20);

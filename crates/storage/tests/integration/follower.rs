@@ -471,6 +471,15 @@ fn existing_readers_observe_log_reset() {
     assert_eq!(reader.read(200, 1, true, i64::MAX).expect("read from the log"), fetched(&[(200, 8)]));
 }
 
+#[test]
+fn reset_to_an_offset_that_could_overflow_is_rejected() {
+    let disk = disk();
+    let mut log = multi_segment_log(&disk);
+    let end = log.log_end_offset();
+    assert!(matches!(log.truncate_fully_and_start_at(i64::MAX, NOW), Err(ChangeError::Io(_))));
+    assert_eq!((log.is_failed(), log.log_end_offset()), (false, end));
+}
+
 /// A flush job created before the log is reset may still run on another thread. It must not write the old log's files.
 #[test]
 fn stale_ticket_writes_no_files_after_reset() {

@@ -32,6 +32,11 @@ impl Partition {
             }
         }
         state.log.advance_log_start(offset);
+        // The high watermark is published first, so that other threads never see it below the log start offset.
+        let log_start = state.log.log_start_offset();
+        if state.role.on_log_start(log_start) {
+            self.on_progress(&mut state, true);
+        }
         self.publish_log_start(&state);
     }
 
@@ -79,6 +84,8 @@ impl Partition {
         if state.rejection.is_some() {
             return None;
         }
+        // A truncation may have lowered the high watermark since `end` was read.
+        let end = end.min(state.role.high_watermark());
         let retained = self.delete_expired_segments(&mut state, now_ms, end);
         self.publish_log_start(&state);
         match retained {

@@ -58,6 +58,14 @@ impl Role {
         }
     }
 
+    /// Raises the high watermark to a new log start offset, and returns whether it advanced.
+    pub(super) fn on_log_start(&mut self, log_start: Offset) -> bool {
+        match self {
+            Role::Leader(leader) => leader.on_log_start(log_start),
+            Role::Follower(follower) => follower.on_log_start(log_start),
+        }
+    }
+
     pub(super) fn is_leader(&self) -> bool {
         matches!(self, Role::Leader(_))
     }
@@ -75,7 +83,8 @@ pub(super) fn assignment(metadata: &chronik_metadata::Partition) -> Assignment<'
 
 pub(super) fn log_state(log: &Log, config: &TopicConfig) -> LogState {
     let end = log.log_end_offset();
-    let flushed = if config.flush_mode == FlushMode::Async { end } else { log.synced_offset() };
+    // A failed truncation can leave the other offsets above the log end offset.
+    let flushed = if config.flush_mode == FlushMode::Async { end } else { log.synced_offset().min(end) };
     LogState { start: log.log_start_offset().min(end), end, flushed, last_epoch: log.latest_epoch() }
 }
 

@@ -131,6 +131,7 @@ impl Partition {
             // The high watermark is published before producers are acknowledged, so that a client can read a record as
             // soon as it is acknowledged.
             let high_watermark = state.role.high_watermark();
+            self.assert_can_publish(state, high_watermark);
             self.high_watermark.store(high_watermark, Ordering::Release);
             while let Some((_, bytes)) = state.uncommitted_appends.front().filter(|(end, _)| *end <= high_watermark) {
                 self.readable_bytes.store(*bytes, Ordering::Release);
@@ -141,6 +142,19 @@ impl Partition {
         if hwm_advanced {
             self.watches.notify();
         }
+    }
+
+    /// Asserts that a new high watermark lies within the log and is not below the published one. Only a truncation
+    /// lowers that.
+    fn assert_can_publish(&self, state: &State, high_watermark: Offset) {
+        let published = self.high_watermark.load(Ordering::Acquire);
+        let (start, end) = (state.log.log_start_offset(), state.log.log_end_offset());
+        assert!(
+            state.log.is_failed() || (start.max(published)..=end).contains(&high_watermark),
+            "the high watermark of {}-{} cannot go from {published} to {high_watermark} in the log {start}..{end}",
+            self.topic,
+            self.key.index
+        );
     }
 
     /// Marks the log and its data directory as failed after a write or fsync error. No partition in the directory

@@ -242,7 +242,8 @@ fn follower_adopts_only_the_log_start_offset_in_the_metadata() {
     for result in [FetchReply::Records { first: None }, FetchReply::Failed(ErrorCode::OffsetOutOfRange)] {
         let position = partition.next_fetch().expect("the follower can fetch");
         let offsets = LeaderOffsets { log_start: 5, high_watermark: 9 };
-        let response = LeaderResponse { result, records: &[], offsets, log_end: 9, is_complete: true, clean_offset: None };
+        let response =
+            LeaderResponse { result, records: &[], offsets, log_end: 9, is_complete: true, clean_offset: None };
         partition.apply_leader_response(&position, &response, 0);
         assert_eq!((partition.offsets().log_start, partition.offsets().log_end), (0, 3), "{result:?}");
     }
