@@ -97,9 +97,7 @@ pub fn run(plan: &Plan) -> SimulationResult {
 impl Simulation<'_> {
     fn run_phases(&mut self) -> Result<(), String> {
         self.start_workloads();
-        while self.cluster.now_ms() < self.plan.duration_ms {
-            self.step(self.plan.duration_ms)?;
-        }
+        self.run_until(self.plan.duration_ms)?;
         if let Some(Finale::NodeStaysDown(node)) = self.plan.finale.filter(|_| self.tolerates_a_failure()) {
             self.set_faults(vec![Fault::Down { node, outage: Outage::Crash(CrashMode::Process), damage: None }])?;
             self.run_client("L2: a healthy majority does not serve", "probe", probe)?;
@@ -122,6 +120,8 @@ impl Simulation<'_> {
         }
         self.run_client("L1: the final checks did not finish", "auditor", audit)?;
         if self.plan.finale == Some(Finale::AllDisksFull) {
+            // A node that has just started has not reserved space for its metadata yet.
+            self.run_until(self.cluster.now_ms() + 3_000)?;
             self.set_faults((0..self.plan.nodes).map(|node| Fault::FullDisk { node, free_bytes: 0 }).collect())?;
             self.run_client("L3: a topic cannot be deleted while all disks are full", "operator", topics::delete)?;
             self.set_faults(Vec::new())?;
@@ -141,6 +141,13 @@ impl Simulation<'_> {
         let until_ms = limit_ms.min(self.cluster.now_ms() + TICK_MS).min(self.faults.next_change_ms());
         self.cluster.run(until_ms, &mut || false)?;
         if self.cluster.trace().has_violations() { Err(String::new()) } else { Ok(()) }
+    }
+
+    fn run_until(&mut self, until_ms: u64) -> Result<(), String> {
+        while self.cluster.now_ms() < until_ms {
+            self.step(until_ms)?;
+        }
+        Ok(())
     }
 
     fn set_faults(&mut self, faults: Vec<Fault>) -> Result<(), String> {
