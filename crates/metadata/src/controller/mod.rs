@@ -47,6 +47,7 @@ use sessions::{BrokerSessions, BrokerTransitions};
 use unclean_recovery::UncleanRecovery;
 
 pub use log_comparison::ElectionKind;
+pub use sessions::FencingCause;
 pub use unclean_recovery::Election;
 
 /// Topic names that clients cannot create: the metadata log, the audit log, and Apache Kafka's internal topics.
@@ -291,11 +292,9 @@ impl Controller {
         TickResult { records, next_ms, elections }
     }
 
-    /// Returns the milliseconds since a broker's last heartbeat, for reporting why it was fenced. `now_ms` is monotonic
-    /// time. Returns `None` if missed heartbeats are not the reason: the broker requested fencing or shutdown, its disk
-    /// is full, slow or failed, or a new process has replaced it.
-    pub fn silence_ms(&self, broker_id: BrokerId, now_ms: u64) -> Option<u64> {
-        self.sessions.silence_ms(broker_id, now_ms)
+    /// Returns the reason why the last tick fenced a broker. `now_ms` is monotonic time in milliseconds.
+    pub fn fencing_cause(&self, broker_id: BrokerId, now_ms: u64) -> FencingCause {
+        self.sessions.fencing_cause(broker_id, now_ms)
     }
 
     /// Handles one request and applies the resulting records to the controller's uncommitted metadata image. `now_ms`

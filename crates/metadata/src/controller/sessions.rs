@@ -27,6 +27,24 @@ const SLOW_DISK_FACTOR: u64 = 4;
 /// stalls repeatedly from rejoining ISRs in between.
 const SLOW_DISK_HOLD_MS: u64 = 10_000;
 
+/// The reason why the controller fences a broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FencingCause {
+    /// The broker has requested a controlled shutdown.
+    Shutdown,
+    /// A new process has taken over the broker's data directory or node ID.
+    Restarted,
+    /// The broker's disk is full, slow or failed.
+    Disk,
+    /// The broker's node does not respond to the leader of the metadata log.
+    Unreachable,
+    /// The broker has sent no heartbeat for the session timeout.
+    SessionExpired {
+        /// The time since the last heartbeat, in milliseconds.
+        silence_ms: u64,
+    },
+}
+
 /// The controller's view of one broker's liveness. Times are monotonic milliseconds.
 struct BrokerSession {
     /// The time of the last heartbeat, or the time at which this controller started waiting for one.
@@ -261,14 +279,17 @@ impl BrokerSessions {
         committed.brokers().filter(|broker| !broker.fenced && !self.is_local(committed, broker.id)).all(has_applied)
     }
 
-    /// Returns the milliseconds since a broker's last heartbeat. Returns `None` if the broker requested fencing or
-    /// shutdown, has a full, slow or failed disk, or is known to have exited.
-    pub fn silence_ms(&self, broker_id: BrokerId, now_ms: u64) -> Option<u64> {
-        let session = self.by_broker.get(&broker_id)?;
-        let needs_fencing = session.last_heartbeat.is_some_and(|heartbeat| {
-            heartbeat.want_fence || heartbeat.want_shut_down || session.disk_state() >= DiskState::Full
-        });
-        (!needs_fencing && !session.has_exited).then(|| now_ms.saturating_sub(session.last_contact_ms))
+    /// Returns the reason why a broker is being fenced at `now_ms`.
+    pub fn fencing_cause(&self, broker_id: BrokerId, now_ms: u64) -> FencingCause {
+        let Some(session) = self.by_broker.get(&broker_id) else { return FencingCause::Restarted };
+        let silence_ms = now_ms.saturating_sub(session.last_contact_ms);
+        match session.last_heartbeat {
+            _ if session.has_exited => FencingCause::Restarted,
+            Some(heartbeat) if heartbeat.want_shut_down => FencingCause::Shutdown,
+            Some(heartbeat) if heartbeat.want_fence || session.disk_state() >= DiskState::Full => FencingCause::Disk,
+            _ if silence_ms < self.timeout_ms => FencingCause::Unreachable,
+            _ => FencingCause::SessionExpired { silence_ms },
+        }
     }
 
     /// Records that a broker's process has exited, which is known when a new process takes over its data directory or

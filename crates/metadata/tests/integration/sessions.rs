@@ -1,5 +1,6 @@
 //! Tests broker sessions: fencing, unfencing, controlled shutdown, and the resulting ISR and leader changes.
 
+use chronik_metadata::controller::FencingCause;
 use chronik_metadata::controller::{Controller, ControllerConfig};
 use chronik_metadata::image::Partition;
 use chronik_metadata::request::*;
@@ -53,7 +54,7 @@ fn session_expiry_fences_broker_and_elects_new_leader() {
     assert_eq!(partition(controller.pending_image()).leader, 2);
     advance_time(&mut controller, SESSION_MS, SESSION_MS, &[3]);
     assert!(is_fenced(&controller, 2) && !is_fenced(&controller, 3));
-    assert_eq!(controller.silence_ms(2, SESSION_MS), Some(SESSION_MS));
+    assert_eq!(controller.fencing_cause(2, SESSION_MS), FencingCause::SessionExpired { silence_ms: SESSION_MS });
     let current = partition(controller.pending_image());
     assert_eq!((current.leader, current.isr(), current.elr()), (3, &[3, 1][..], &[][..]));
     assert_eq!((current.leader_epoch, current.partition_epoch), (1, 1));
@@ -182,11 +183,7 @@ fn controlled_shutdown_waits_for_new_leaders() {
         assert_eq!((partition(controller.pending_image()).leader, controller.pending_image().load(2).leaders), (3, 0));
     }
     let response = send_heartbeat(&mut controller, HANDOVER_DELAY_MS + 100, leave).expect("the broker is registered");
-    assert_eq!(
-        controller.silence_ms(2, HANDOVER_DELAY_MS + 100),
-        None,
-        "the broker is fenced for a controlled shutdown, not for missed heartbeats"
-    );
+    assert_eq!(controller.fencing_cause(2, HANDOVER_DELAY_MS + 100), FencingCause::Shutdown);
     assert!(response.is_fenced && !response.should_shut_down, "broker 3 has not yet applied the leader change");
     send_heartbeat(&mut controller, HANDOVER_DELAY_MS + 200, heartbeat(3)).expect("the broker is registered");
     assert!(

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use chronik_metadata::controller::{Election, ElectionKind};
+use chronik_metadata::controller::{Election, ElectionKind, FencingCause};
 use chronik_metadata::request::{ElectedLeader, LogSummary};
 use chronik_metadata::{Image, Record};
 use chronik_protocol::types::BrokerId;
@@ -17,12 +17,11 @@ const MAX_LOGGED_ELECTIONS: usize = 5;
 const UNCLEAN_ELECTION: &str = "unclean leader election: the new leader may be missing acknowledged records";
 
 /// Logs and counts the broker state changes, such as fencing, that the controller's periodic checks wrote to `records`.
-/// `image` is the committed metadata before those records. For a broker that was fenced for missing heartbeats,
-/// `silence_ms` returns the time since its last heartbeat.
+/// `image` is the committed metadata before those records.
 pub(crate) fn report_changes(
     records: &[Record],
     image: &Image,
-    silence_ms: impl Fn(BrokerId) -> Option<u64>,
+    fencing_cause: impl Fn(BrokerId) -> FencingCause,
     metrics: &QuorumMetrics,
 ) {
     let mut replaced = BTreeMap::<BrokerId, u64>::new();
@@ -40,18 +39,19 @@ pub(crate) fn report_changes(
             _ => continue,
         };
         let node = broker.broker_id;
-        match silence_ms(node) {
-            _ if !broker.fenced => tracing::info!(node, "broker unfenced"),
-            None => {
-                tracing::info!(
-                    node,
-                    "broker fenced: it is shutting down or has exited, or its disk is full, slow or failed"
-                )
+        let cause = broker.fenced.then(|| fencing_cause(node));
+        match cause {
+            None => tracing::info!(node, "broker unfenced"),
+            Some(FencingCause::Shutdown) => tracing::info!(node, "broker fenced: it is shutting down"),
+            Some(FencingCause::Restarted) => tracing::info!(node, "broker fenced: its process has been restarted"),
+            Some(FencingCause::Disk) => tracing::warn!(node, "broker fenced: its disk is full, slow or failed"),
+            Some(FencingCause::Unreachable) => tracing::warn!(node, "broker fenced: it is unreachable"),
+            Some(FencingCause::SessionExpired { silence_ms }) => {
+                tracing::warn!(node, "broker fenced: no heartbeat for {silence_ms} ms")
             }
-            Some(ms) => {
-                tracing::warn!(node, "broker fenced: no heartbeat for {ms} ms");
-                metrics.timed_out_brokers.fetch_add(1, Ordering::Relaxed);
-            }
+        }
+        if matches!(cause, Some(FencingCause::Unreachable | FencingCause::SessionExpired { .. })) {
+            metrics.timed_out_brokers.fetch_add(1, Ordering::Relaxed);
         }
     }
     for (node, partitions) in replaced {

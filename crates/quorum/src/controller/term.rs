@@ -229,8 +229,8 @@ impl ActiveController {
         self.controller.set_wall_clock(if self.env.clock.is_synchronized() { self.env.clock.wall_ms() } else { 0 });
         let TickResult { records, next_ms, elections } = self.controller.tick(now_ms);
         brokers::report_elections(&elections, self.controller.pending_image(), self.log.metrics());
-        let silence_ms = |broker| self.controller.silence_ms(broker, now_ms);
-        brokers::report_changes(&records, &image, silence_ms, self.log.metrics());
+        let cause = |broker| self.controller.fencing_cause(broker, now_ms);
+        brokers::report_changes(&records, &image, cause, self.log.metrics());
         self.has_tick_entry = !records.is_empty();
         self.next_tick_ms = next_ms;
         self.push(records);

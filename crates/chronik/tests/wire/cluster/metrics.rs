@@ -114,7 +114,7 @@ fn controller_failure_shows_in_metrics_and_logs() {
         survivors.iter().try_for_each(|id| check_samples(&nodes, *id, &samples))
     });
     assert!(sum(&nodes, &format!("{CONTROLLER}timedoutbrokerheartbeatcount")) > 0.0);
-    assert!(logs(&nodes).contains("broker fenced: no heartbeat for "), "{}", logs(&nodes));
+    assert!(logs(&nodes).contains("broker fenced: it is unreachable"), "{}", logs(&nodes));
 }
 
 /// Returns the metric names that the alerting rules refer to.
