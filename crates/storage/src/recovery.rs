@@ -417,9 +417,11 @@ impl Recoverer<'_> {
         }
     }
 
-    /// Returns the offset and contents of the latest valid producer snapshot.
+    /// Returns the offset and contents of the latest valid producer snapshot. A snapshot below the first segment is
+    /// ignored, because the batches that followed it were deleted and its sequence numbers may be outdated.
     fn read_snapshot(&mut self) -> Result<Option<(i64, ProducerStates)>, OpenError> {
-        for &offset in self.listing.snapshots.iter().rev() {
+        let first = self.listing.segments.first().map_or(0, |first| first.base_offset);
+        for &offset in self.listing.snapshots.iter().rev().filter(|offset| **offset >= first) {
             let path = self.shared.dir.join(names::snapshot(offset));
             let bytes = read_file(self.disk(), &path, Listing::MAX_SNAPSHOT_BYTES).map_err(OpenError::io(&path))?;
             if let Some(producers) =

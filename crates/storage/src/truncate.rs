@@ -230,7 +230,10 @@ impl Log {
         let disk = self.shared.files.disk();
         let expiration_ms = self.options.producer_id_expiration_ms;
         let (mut producers, mut replay_from) = (ProducerStates::new(expiration_ms), 0);
-        for &offset in self.snapshots.iter().rev().filter(|&&offset| offset <= point.end) {
+        let segments = self.shared.segments.load();
+        // The batches that followed a snapshot below the first segment were deleted, so that snapshot is outdated.
+        let usable = segments.first().map_or(0, |first| first.base_offset)..=point.end;
+        for &offset in self.snapshots.iter().rev().filter(|offset| usable.contains(offset)) {
             let path = self.shared.dir.join(names::snapshot(offset));
             let bytes = read_file(disk, &path, Listing::MAX_SNAPSHOT_BYTES)?;
             if let Some(read) = bytes.and_then(|bytes| producer_snapshot::decode(&bytes, expiration_ms)) {
@@ -240,7 +243,6 @@ impl Log {
         }
         let mut epochs = self.epochs.clone();
         epochs.truncate_end(point.end);
-        let segments = self.shared.segments.load();
         let first = segments.partition_point(|segment| segment.base_offset <= replay_from).saturating_sub(1);
         let corrupt_ranges = self.shared.corrupt_ranges.load();
         for (at, segment) in segments.iter().enumerate().take(point.segment + 1).skip(first) {

@@ -3,6 +3,7 @@
 //! A member whose log may have lost entries or votes never runs that log. It waits until the other voters have an
 //! active controller, moves the log aside, and rejoins under a new member ID (decision 0045).
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,6 +76,21 @@ fn rejoin_addresses(config: &BrokerConfig, dir: &DataDir, seeds: &[HostPort]) ->
     let members = dir.member_addresses();
     let others = members.iter().filter(|address| members.len() > 1 && !seeds.contains(address));
     seeds.iter().chain(others).cloned().collect()
+}
+
+/// Waits for a step of startup that needs the metadata log, and fails if that log fails first.
+pub(super) async fn unless_failed<T>(
+    controller: &ControllerHandle,
+    step: impl Future<Output = T>,
+) -> Result<T, StartError> {
+    let (log, mut leader) = (controller.log(), controller.log().subscribe_leader());
+    // A log that fails also publishes that it has no leader.
+    let failure = async { drop(leader.wait_for(|_| log.has_failed()).await) };
+    tokio::select! {
+        biased;
+        value = step => Ok(value),
+        () = failure => Err(StartError::Recovery(io::Error::other("the metadata log has failed; see the earlier log messages"))),
+    }
 }
 
 /// A metadata log that this node may run.
@@ -299,7 +315,11 @@ pub(super) async fn open(
             // it know the other members. The wait cannot fail, because the metadata log keeps the channel of images
             // open.
             let mut images = controller.subscribe();
-            while timeout(WARNING_INTERVAL, images.wait_for(|image| node.is_member(image))).await.is_err() {
+            loop {
+                let joined = async { drop(images.wait_for(|image| node.is_member(image)).await) };
+                if unless_failed(&controller, timeout(WARNING_INTERVAL, joined)).await?.is_ok() {
+                    break;
+                }
                 warn!(
                     "still waiting to receive the metadata log from the cluster; check that a majority of the voters \
                      is running and that this node can connect to them"

@@ -37,7 +37,7 @@ fn configured_min_isr(configs: &Configs) -> Option<usize> {
 
 /// Returns whether the ISR is large enough to commit records. `min_insync_replicas` is capped at the replication
 /// factor.
-fn meets_min_isr(replication_factor: usize, isr_size: usize, min_insync_replicas: usize) -> bool {
+pub(super) fn meets_min_isr(replication_factor: usize, isr_size: usize, min_insync_replicas: usize) -> bool {
     isr_size >= min_insync_replicas.min(replication_factor)
 }
 
@@ -225,8 +225,13 @@ impl EntryBuilder<'_> {
     }
 
     pub(super) fn min_insync_replicas_of(&self, topic: &str) -> usize {
-        let configured = configured_min_isr(self.image.topic_configs(topic))
-            .or_else(|| configured_min_isr(self.image.broker_configs(None)));
+        self.min_insync_replicas_with(self.image.topic_configs(topic))
+    }
+
+    /// Returns `min.insync.replicas` for a topic that has the given configs.
+    pub(super) fn min_insync_replicas_with(&self, topic_configs: &Configs) -> usize {
+        let configured =
+            configured_min_isr(topic_configs).or_else(|| configured_min_isr(self.image.broker_configs(None)));
         configured.unwrap_or(DEFAULT_MIN_ISR)
     }
 

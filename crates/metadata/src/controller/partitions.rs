@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 
 use super::EntryBuilder;
+use super::elections::meets_min_isr;
 use crate::error::{AssignmentError, ChangeLogStartError, CreatePartitionsError, LimitError};
 use crate::placement;
 use crate::record::{Id, PartitionChange, PartitionRecord, Record};
@@ -59,27 +60,36 @@ impl EntryBuilder<'_> {
                 assignments
             }
         };
-        let records =
-            (current..).zip(replicas).map(|(index, replicas)| self.new_partition(id, index, replicas, 0)).collect();
+        let min_isr = self.min_insync_replicas_of(&request.name);
+        let records = (current..)
+            .zip(replicas)
+            .map(|(index, replicas)| self.new_partition(id, index, replicas, 0, min_isr))
+            .collect();
         Ok(self.try_add(records)?)
     }
 
     /// Returns the record for a new partition. All unfenced replicas are in the ISR. The leader is preferably the first
-    /// of them that is not shutting down, low on disk space or marked with `broker.drain=true`.
+    /// of them that is not shutting down, low on disk space or marked with `broker.drain=true`. If the ISR is too small
+    /// to commit records, the other replicas are in the ELR, so that the partition survives the loss of its leader.
     pub(super) fn new_partition(
         &self,
         topic_id: Id,
         partition: PartitionId,
         replicas: Vec<BrokerId>,
         leader_epoch: LeaderEpoch,
+        min_insync_replicas: usize,
     ) -> Record {
-        let isr: Vec<_> = replicas.iter().copied().filter(|broker| self.is_unfenced(*broker)).collect();
+        let (isr, mut elr): (Vec<_>, Vec<_>) = replicas.iter().partition(|broker| self.is_unfenced(**broker));
+        if meets_min_isr(replicas.len(), isr.len(), min_insync_replicas) {
+            elr.clear();
+        }
         let leader = self.elect_leader(isr.iter().copied());
         Record::Partition(PartitionRecord {
             topic_id,
             partition,
             replicas,
             isr,
+            elr,
             leader,
             leader_epoch,
             partition_epoch: 0,

@@ -76,7 +76,8 @@ impl EntryBuilder<'_> {
         // A topic that is recreated with a given ID needs a high leader epoch, because its clients reject epochs below
         // the last one they saw.
         let leader_epoch = if topic.topic_id.is_some() { RECOVERY_EPOCH_BUMP } else { 0 };
-        let partition = |(index, replicas)| self.new_partition(id, index, replicas, leader_epoch);
+        let min_isr = self.min_insync_replicas_with(&topic.configs.iter().cloned().collect());
+        let partition = |(index, replicas)| self.new_partition(id, index, replicas, leader_epoch, min_isr);
         records.extend((0..).zip(replicas).map(partition));
         records.extend(topic.configs.into_iter().map(|(key, value)| {
             let (resource_name, value) = (name.as_str().to_owned(), Some(value));

@@ -175,3 +175,19 @@ fn elections_for_many_partitions_are_split_into_bounded_entries() {
     assert!(entries.len() > 1 && entries.iter().all(|records| size(records) < 600_000));
     assert_eq!(controller.pending_image().load(1).leaders, 30_000);
 }
+
+/// The leader could otherwise lose its disk before another replica has joined the ISR, and leave no eligible replica.
+#[test]
+fn partition_that_is_created_below_the_minimum_isr_has_its_other_replicas_in_the_elr() {
+    let mut controller = cluster(3);
+    advance_time(&mut controller, 0, SESSION_MS, &[1]);
+    for (name, min_isr, elr) in [("strict", "2", &[2, 3][..]), ("lenient", "1", &[])] {
+        let configs = vec![("min.insync.replicas".to_owned(), min_isr.to_owned())];
+        create_topic(
+            &mut controller,
+            NewTopic { assignments: vec![(0, vec![1, 2, 3])], configs, ..new_topic(name, -1, -1) },
+        );
+        let partition = &controller.pending_image().topic(name).expect("the topic exists").partitions()[0];
+        assert_eq!((partition.isr(), partition.elr()), (&[1][..], elr), "{name}");
+    }
+}

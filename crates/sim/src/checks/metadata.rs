@@ -98,7 +98,11 @@ impl MetadataChecker {
     /// Records that `node` acknowledged a metadata write of `value`. Returns a violation if the cluster's newest
     /// metadata image does not contain the write.
     pub fn record_ack(&mut self, node: &str, write: AckedWrite, value: i64) -> Vec<String> {
-        let cluster = self.nodes.get(node).and_then(|node| self.clusters.get_mut(&node.cluster_id));
+        // A broker serves its first requests just before the checker can see its metadata.
+        let cluster = match self.nodes.get(node) {
+            Some(node) => self.clusters.get_mut(&node.cluster_id),
+            None => self.clusters.values_mut().next(),
+        };
         let Some((cluster, newest)) =
             cluster.and_then(|cluster| cluster.newest.clone().map(|newest| (cluster, newest)))
         else {

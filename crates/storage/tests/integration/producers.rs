@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use chronik_env::fs::Disk;
-use chronik_env::sim_disk::Op;
+use chronik_env::sim_disk::{CrashMode, Op};
 use chronik_protocol::builder::BatchBuilder;
 use chronik_storage::{LastShutdown, Log, LogOptions, SequenceCheck, SequenceError};
 
@@ -231,4 +231,21 @@ fn old_snapshot_is_deleted_after_new_one_is_flushed() {
     });
     let expected = ["write 00000000000000000004.snapshot", "sync", "remove 00000000000000000002.snapshot"];
     assert_eq!(entries.collect::<Vec<_>>(), expected);
+}
+
+/// Retention deletes the last segment before the snapshot for its end is flushed.
+#[test]
+fn snapshot_below_the_first_segment_does_not_reject_the_next_sequence_number() {
+    let disk = disk();
+    let mut log = open_clean(&disk);
+    append(&mut log, 1, 0, 0, 1);
+    log.snapshot_producers();
+    sync(&mut log);
+    append(&mut log, 1, 0, 1, 1);
+    sync(&mut log);
+    log.advance_log_start(2);
+    assert_eq!(log.delete_below_start(NOW).unwrap().removed_segments, 1);
+    disk.crash(CrashMode::KeepAll);
+    let (log, _) = open(&disk, options(), with_recovery_point(0), LastShutdown::Unclean);
+    assert_eq!(check(&log, 1, 0, 2, 1), Ok(SequenceCheck::New));
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use chronik_env::fs::Disk;
-use chronik_env::sim_disk::{CrashMode, SimDisk};
+use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, SimDisk};
 use chronik_metadata::Image;
 use chronik_metadata::record::QuorumMember;
 use chronik_sim::cluster::Cluster;
@@ -168,5 +168,24 @@ fn cluster_starts_after_all_nodes_are_moved_to_copies() {
         }
         until_healthy(&brokers).await;
         until_retention_is_set(&brokers, nodes[0]).await;
+    });
+}
+
+#[test]
+fn node_exits_if_its_new_metadata_log_fails_while_it_joins() {
+    run_cluster(async |brokers, [_, node, _]| {
+        crash(&brokers, node, CrashMode::Process).await;
+        let (disk, path_contains) = (SimDisk::new(1), format!("{METADATA_DIR}/0"));
+        disk.inject_fault(FaultRule {
+            call: DiskCall::Write,
+            path_contains,
+            after: 0,
+            times: u64::MAX,
+            failure: Failure::Eio,
+        });
+        brokers.with_cluster(move |cluster| cluster.replace_disk_of_member(node, disk)).await;
+        launch(&brokers, node).await;
+        let error = wait_for(&brokers, "the node exits", brokers.wait_for_start(node)).await.unwrap_err();
+        assert!(error.contains("the metadata log has failed"), "{error}");
     });
 }
