@@ -69,6 +69,8 @@ pub enum Fault {
     },
     FailingDisk {
         node: usize,
+        /// A part of the affected paths.
+        path: &'static str,
         call: DiskCall,
         failure: Failure,
         after: u64,
@@ -286,10 +288,10 @@ impl FaultDriver {
                 }
                 Fault::SlowDisk { node, delay_ms: Some(delay_ms) } => timings[node].delay_ms = delay_ms,
                 Fault::SlowDisk { node, delay_ms: None } => timings[node].stalled_until_ms = *until_ms,
-                Fault::FailingDisk { node, call, failure, after, times } => {
+                Fault::FailingDisk { node, path, call, failure, after, times } => {
                     cluster.disk(node).inject_fault(FaultRule {
                         call,
-                        path_contains: String::new(),
+                        path_contains: path.to_owned(),
                         after,
                         times,
                         failure,

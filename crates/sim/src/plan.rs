@@ -49,7 +49,7 @@ pub enum FaultKind {
     SlowDisk,
     /// The disks of any subset of the nodes are full or nearly full.
     FullDisk,
-    /// Writes, fsyncs or reads on a node fail.
+    /// One kind of disk operation fails on a node, for all files or for some.
     FailingDisk,
     /// A wall clock jumps or drifts: by up to a month on a bad node, and by minutes on another node.
     WrongClock,
@@ -99,6 +99,8 @@ pub enum Workload {
     ListOffsets,
     /// A client reassigns partitions, elects preferred leaders and deletes records.
     Reassignments,
+    /// A client drains nodes, which moves their leaderships and changes the set of voters.
+    Drains,
     /// A client deletes and recreates a topic.
     RecreatedTopic,
     /// A client writes and deletes keys in a compacted topic.
@@ -109,9 +111,21 @@ pub enum Workload {
     StaleRequests,
 }
 
-const WORKLOADS: [Workload; 10] = {
+const WORKLOADS: [Workload; 11] = {
     use Workload::*;
-    [Topics, Configs, Commits, Group, ListOffsets, Reassignments, RecreatedTopic, Compaction, Retention, StaleRequests]
+    [
+        Topics,
+        Configs,
+        Commits,
+        Group,
+        ListOffsets,
+        Reassignments,
+        Drains,
+        RecreatedTopic,
+        Compaction,
+        Retention,
+        StaleRequests,
+    ]
 };
 
 /// A last fault, which follows the random ones.
@@ -208,7 +222,9 @@ impl Plan {
             ("log.cleaner.dedupe.buffer.size", "1048576".to_owned()),
             ("offsets.retention.check.interval.ms", number(&[1_000, 600_000])),
         ];
-        let workloads = choose(rng, &WORKLOADS, 3);
+        let mut workloads = choose(rng, &WORKLOADS, 3);
+        // A drain can leave too few voters to tolerate a node that is down or has lost data.
+        workloads.retain(|workload| *workload != Workload::Drains || nodes > 1 && !needs_replicas);
         settings.extend(workloads.contains(&Workload::Configs).then(|| ("metadata.read.quorum", "true".to_owned())));
         settings.extend((nodes > 1).then(|| ("controller.quorum.bootstrap.servers", servers.join(","))));
         Plan {
@@ -311,11 +327,27 @@ impl Plan {
             }
             FullDisk => each(&mut |node| Fault::FullDisk { node, free_bytes: *rng.pick(&[0, 0, 3_000, 50 << 20]) }),
             FailingDisk => {
-                let call = *rng.pick(&[DiskCall::SyncData, DiskCall::SyncDir, DiskCall::Write, DiskCall::Read]);
+                let call = *rng.pick(&[
+                    DiskCall::SyncData,
+                    DiskCall::SyncDir,
+                    DiskCall::Write,
+                    DiskCall::Write,
+                    DiskCall::Read,
+                    DiskCall::Open,
+                    DiskCall::Entry,
+                ]);
                 // A failed fsync can lose records that were acknowledged before they were flushed.
                 let call = if self.is_async && !self.bad_nodes.contains(&node) { DiskCall::Read } else { call };
                 let failure = if call == DiskCall::Write && rng.one_in(2) { Failure::NoSpace } else { Failure::Eio };
-                vec![Fault::FailingDisk { node, call, failure, after: rng.below(20), times: *rng.pick(&[1, u64::MAX]) }]
+                let path = *rng.pick(&["", "", "audited", "compacted", "__meta", "checkpoint", "snapshot", "index"]);
+                vec![Fault::FailingDisk {
+                    node,
+                    path,
+                    call,
+                    failure,
+                    after: rng.below(20) >> rng.below(4),
+                    times: *rng.pick(&[1, u64::MAX]),
+                }]
             }
             WrongClock => {
                 let node = self.bad_nodes.first().copied().filter(|_| !rng.one_in(4)).unwrap_or(node);

@@ -239,6 +239,7 @@ impl Simulation<'_> {
                     self.add("mover", reassignments::run_admin);
                     self.add("follower-reader", |run| records::sample_replicas(run, 0));
                 }
+                Workload::Drains => self.add("drainer", configs::drain_nodes),
                 Workload::RecreatedTopic => self.add("recreator", recreated_topics::recreate_in_loop),
                 Workload::Compaction => self.add("key-writer", compaction::write),
                 Workload::Retention => {}

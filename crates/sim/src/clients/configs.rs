@@ -1,4 +1,5 @@
-//! Workloads that repeatedly increase and read a topic's `retention.ms` to check that reads are linearizable.
+//! Workloads that change configs. One increases and reads a topic's `retention.ms` to check that reads are
+//! linearizable, and another drains nodes.
 
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ const KEY: &str = "retention.ms";
 /// The default value of `retention.ms`: 7 days.
 const DEFAULT: i64 = 7 * 24 * 3600 * 1000;
 const TOPIC_RESOURCE: i8 = 2;
+const BROKER_RESOURCE: i8 = 4;
 
 /// Increases a topic's `retention.ms` in a loop. If a request fails, moves on to a new topic,
 /// because the delayed request could otherwise overwrite a later value.
@@ -33,7 +35,7 @@ pub async fn increment(run: RunContext) {
                 return;
             }
             update_register(&run, &topic, |register| register.begin_write(value));
-            match set(&mut client, &topic, value).await {
+            match set(&mut client, (TOPIC_RESOURCE, &topic), KEY, value.to_string()).await {
                 Some(0) => {
                     update_register(&run, &topic, |register| register.confirm_write(value));
                     run.record_ack(AckedWrite::Config { topic: topic.clone(), key: KEY }, value);
@@ -58,6 +60,17 @@ pub async fn watch(run: RunContext) {
     }
 }
 
+/// Starts and ends the drain of random nodes until the run ends.
+pub async fn drain_nodes(run: RunContext) {
+    while !run.is_over() {
+        let (node_id, is_drained) = ((1 + run.below(run.plan.nodes as u64)).to_string(), run.below(2) == 0);
+        let mut client = Client::new(&run.only(&format!("broker-{node_id}")));
+        let error = set(&mut client, (BROKER_RESOURCE, &node_id), "broker.drain", is_drained.to_string()).await;
+        run.trace.note(format_args!("{} set broker.drain={is_drained} for node {node_id}: {error:?}", run.name));
+        sleep(Duration::from_millis(run.below(2_000))).await;
+    }
+}
+
 /// Checks, after all faults have ended, that no acknowledged config change was lost.
 pub async fn audit(run: &RunContext) {
     let mut client = Client::new(run);
@@ -71,16 +84,16 @@ fn update_register(run: &RunContext, topic: &str, update: impl FnMut(&mut Regist
     run.history.lock().configs.get_mut(topic).into_iter().for_each(update);
 }
 
-/// Sets the config and returns the error code, or `None` if there was no response.
-async fn set(client: &mut Client, topic: &str, value: i64) -> Option<i16> {
+/// Sets a config of the resource with the given type and name. Returns the error code, or `None` if there was no response.
+async fn set(client: &mut Client, resource: (i8, &str), key: &'static str, value: String) -> Option<i16> {
     const SET: i8 = 0;
     let config = AlterableConfig::default()
-        .with_name(StrBytes::from_static_str(KEY))
+        .with_name(StrBytes::from_static_str(key))
         .with_config_operation(SET)
-        .with_value(Some(StrBytes::from_string(value.to_string())));
+        .with_value(Some(StrBytes::from_string(value)));
     let resource = AlterConfigsResource::default()
-        .with_resource_type(TOPIC_RESOURCE)
-        .with_resource_name(StrBytes::from_string(topic.to_owned()))
+        .with_resource_type(resource.0)
+        .with_resource_name(StrBytes::from_string(resource.1.to_owned()))
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     Some(client.call(&request, 1).await?.responses.first()?.error_code)
