@@ -103,11 +103,12 @@ impl Partition {
     fn delete_expired_segments(&self, state: &mut State, now_ms: i64, end: Offset) -> Result<RetentionResult, String> {
         // A node with a full disk cannot wait for the metadata, because it may be unable to store a new entry.
         let applies_limits = !state.has_other_replicas || (self.dir.health().is_full() && !self.has_corruption());
-        let is_due = match applies_limits {
-            true => state.log.is_retention_due(now_ms, end).map_err(|e| e.to_string())?,
-            false => state.log.segments_below_start() > 0,
-        };
-        if is_due {
+        // Only `delete_below_start` deletes an active segment whose records were all deleted, so it runs first.
+        let has_deleted_records = state.log.segments_below_start() > 0;
+        let applies_limits = applies_limits && !has_deleted_records;
+        if has_deleted_records
+            || applies_limits && state.log.is_retention_due(now_ms, end).map_err(|e| e.to_string())?
+        {
             self.mark_unclean(state).map_err(|e| e.to_string())?;
         }
         state.log.trim_memory(now_ms).map_err(|e| e.to_string())?;

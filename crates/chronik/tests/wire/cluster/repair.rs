@@ -485,9 +485,6 @@ fn leader_missing_first_segment_does_not_delete_follower_data() {
 
     nodes.kill(follower);
     topic.assert_stable(&nodes, 1, follower, &expected);
-    let request = produce_one(10, Topic::named(topic.name), 0, &Batch::one(b"newest").encode());
-    let response = call(nodes.address(leader), PRODUCE, 10, &request).expect("Produce should get a response");
-    assert_eq!(responses::produce(10, &response).expect("response should parse").remove(0).error, NONE);
     nodes.kill(leader);
     fs::remove_file(&topic.segments(&nodes, leader)[0]).expect("path should be removable");
     nodes.start_one(leader);

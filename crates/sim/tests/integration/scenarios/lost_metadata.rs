@@ -15,7 +15,6 @@ use crate::scenarios::client::Client;
 use crate::scenarios::three_nodes::{create_replicated_topic, run_cluster, until, wait_for};
 
 const METADATA_DIR: &str = "/data/__meta-0";
-const SEGMENT: &str = "00000000000000000000.log";
 /// The time in which two voters would elect a controller and start, several times over.
 const ELECTION_PERIOD: Duration = Duration::from_secs(15);
 
@@ -61,8 +60,15 @@ async fn until_retention_is_set(brokers: &Brokers, node: usize) {
     wait_for(brokers, "the acknowledged config is visible", is_set).await;
 }
 
-fn change_segment(disk: &SimDisk, change: impl FnOnce(&mut Vec<u8>)) {
-    disk.corrupt(&Path::new(METADATA_DIR).join(SEGMENT), change).unwrap();
+/// Returns the name of the metadata log's last segment.
+fn last_segment(files: &Files) -> &str {
+    files.keys().rfind(|name| name.ends_with(".log")).expect("the log should have a segment")
+}
+
+/// Changes the last segment, given its length in the `earlier` files.
+fn change_segment(disk: &SimDisk, earlier: &Files, change: fn(&mut Vec<u8>, usize)) {
+    let name = last_segment(earlier);
+    disk.corrupt(&Path::new(METADATA_DIR).join(name), |bytes| change(bytes, earlier[name].len())).unwrap();
 }
 
 /// Commits an entry on only the controller and one voter. Both lose power, and `lose` then removes the entry from the
@@ -92,14 +98,12 @@ fn check_that_the_entry_survives(lose: fn(&SimDisk, &Files)) {
 
 #[test]
 fn voter_with_a_flipped_bit_in_its_last_entries_does_not_vote() {
-    check_that_the_entry_survives(|disk, earlier| {
-        change_segment(disk, |bytes| bytes[earlier[SEGMENT].len() + 30] ^= 1)
-    });
+    check_that_the_entry_survives(|disk, earlier| change_segment(disk, earlier, |bytes, end| bytes[end + 30] ^= 1));
 }
 
 #[test]
 fn voter_whose_log_is_cut_at_a_batch_boundary_does_not_vote() {
-    check_that_the_entry_survives(|disk, earlier| change_segment(disk, |bytes| bytes.truncate(earlier[SEGMENT].len())));
+    check_that_the_entry_survives(|disk, earlier| change_segment(disk, earlier, Vec::truncate));
 }
 
 #[test]
@@ -114,7 +118,7 @@ fn voter_without_its_metadata_directory_does_not_vote() {
 
 #[test]
 fn node_repairs_corrupt_or_deleted_identity_and_metadata_files() {
-    let in_log = ["quorum-state", "partition.metadata", SEGMENT].map(|name| Path::new(METADATA_DIR).join(name));
+    let in_log = ["quorum-state", "partition.metadata", "*.log"].map(|name| Path::new(METADATA_DIR).join(name));
     let at_top_level = ["meta.properties", "quorum-members"].map(|name| Path::new("/data").join(name));
     for path in in_log.into_iter().chain(at_top_level) {
         run_cluster(async move |brokers, [controller, node, other]| {
@@ -123,6 +127,10 @@ fn node_repairs_corrupt_or_deleted_identity_and_metadata_files() {
             for is_deleted in [false, true] {
                 until_healthy(&brokers).await;
                 crash(&brokers, node, CrashMode::Process).await;
+                let path = match path.ends_with("*.log") {
+                    true => path.with_file_name(last_segment(&read_files(&node_disk, METADATA_DIR))),
+                    false => path.clone(),
+                };
                 match is_deleted {
                     true => node_disk.remove_file(&path).unwrap(),
                     false => node_disk.corrupt(&path, |bytes| bytes[25] ^= 1).unwrap(),

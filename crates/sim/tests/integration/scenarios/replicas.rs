@@ -9,7 +9,9 @@ use chronik_sim::script::Brokers;
 use tokio::time::{Duration, Instant, sleep, timeout};
 
 use crate::scenarios::client::{Client, produce_request};
-use crate::scenarios::three_nodes::{create_replicated_topic, init_producer_id, run_cluster, run_cluster_with, until};
+use crate::scenarios::three_nodes::{
+    create_replicated_topic, init_producer_id, run_cluster, run_cluster_with, until, wait_for,
+};
 
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 const LEADER_NOT_AVAILABLE: i16 = 5;
@@ -117,7 +119,9 @@ fn former_leader_does_not_report_valid_offset_out_of_range() {
         }
         until_sole_isr_member(&brokers, follower, follower).await;
         let mut client = Client::new(brokers.connect(follower).await);
-        assert_eq!(client.produce("t", -1, "second").await, (0, 1));
+        // The new leader applies its role shortly after its metadata shows it.
+        let produced = async { while client.produce("t", -1, "second").await != (0, 1) {} };
+        wait_for(&brokers, "the new leader accepts a record", produced).await;
         let mut client = Client::new(brokers.connect(leader).await);
         assert_eq!(client.fetch("t", 2).await.0, NOT_LEADER_OR_FOLLOWER);
         let partition = DeleteRecordsPartition::default().with_offset(2);
