@@ -65,7 +65,11 @@ impl Recoverer<'_> {
         self.handle_lost_segments()?;
         for at in 0..self.listing.segments.len() - 1 {
             let segment_file = self.listing.segments[at];
+            // Closing a segment writes a producer snapshot, which is flushed before compaction can leave a gap there.
+            let next_offset = self.listing.segments[at + 1].base_offset;
+            let is_unflushed = self.listing.snapshots.last().is_none_or(|snapshot| *snapshot < next_offset);
             let may_be_truncated = match summaries.get(&segment_file.base_offset) {
+                _ if is_unflushed => true,
                 Some(summary) if segment_file.len <= summary.log_size => segment_file.len < summary.log_size,
                 _ => !replica.is_compacted,
             };

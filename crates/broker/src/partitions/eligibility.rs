@@ -2,6 +2,7 @@
 //! replicas from serving as leaders (decision 0043).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use chronik_config::FlushMode;
 use chronik_metadata::Image;
@@ -78,19 +79,20 @@ impl Partitions {
     }
 
     /// Returns the reports that remove this broker's incomplete replicas from the ISR and ELR of partitions that have a
-    /// leader in `image`.
+    /// leader in `image`, or that request a new leader epoch for a rebuild.
     pub(crate) fn report_incomplete_replicas(&self, image: &Image) -> Vec<LogReport> {
-        let report = |key: PartitionKey| {
+        let report = |partition: Arc<Partition>| {
+            let key = partition.key;
             let metadata = image.partition(key.topic_id, key.index)?;
             let must_leave = metadata.leader >= 0
-                && metadata.is_in_isr_or_elr(self.settings.node_id())
+                && (metadata.is_in_isr_or_elr(self.settings.node_id()) || partition.needs_epoch_for_rebuild())
                 && !self.is_last_resort(key, metadata);
             let log = LogSummary { trust: LogTrust::Incomplete, last_epoch: -1, end_offset: 0 };
             let leader_epoch = metadata.leader_epoch;
             must_leave.then_some(LogReport { topic_id: key.topic_id, partition: key.index, leader_epoch, log })
         };
         let open = self.all_open().into_iter();
-        open.filter(|partition| partition.is_ineligible()).filter_map(|partition| report(partition.key)).collect()
+        open.filter(|partition| partition.is_ineligible()).filter_map(report).collect()
     }
 
     /// Returns whether a replica has the leader role but must serve neither clients nor followers, because it is

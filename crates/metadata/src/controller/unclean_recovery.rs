@@ -171,7 +171,7 @@ impl UncleanRecovery {
 
 impl EntryBuilder<'_> {
     /// Stores the reports for leaderless partitions, and removes incomplete replicas from the ISR and ELR of the other
-    /// partitions. Ignores reports with a stale broker epoch or leader epoch.
+    /// partitions. An incomplete replica that is in neither gets a new leader epoch. Ignores reports with a stale broker epoch or leader epoch.
     pub(super) fn report_logs(
         &mut self,
         request: ReportLogs,
@@ -202,6 +202,15 @@ impl EntryBuilder<'_> {
                     self.isr_removal_record(topic_id, index, partition, broker_id)
                 };
                 self.try_add(vec![record])?;
+            } else if log.trust == LogTrust::Incomplete {
+                // In a new epoch, the leader cannot add the replica to the ISR because of its earlier fetches.
+                self.try_add(vec![Record::PartitionChange(PartitionChange {
+                    topic_id: topic_id.into(),
+                    partition: index,
+                    leader_epoch: Some(leader_epoch.saturating_add(1)),
+                    partition_epoch: Some(partition.partition_epoch + 1),
+                    ..PartitionChange::default()
+                })])?;
             }
         }
         Ok(())

@@ -161,6 +161,18 @@ fn incomplete_replicas_leave_the_isr_and_the_last_one_needs_an_election() {
 }
 
 #[test]
+fn incomplete_replica_outside_the_isr_gets_one_new_leader_epoch_per_report() {
+    let (mut controller, log) = (cluster(3), LogSummary { trust: LogTrust::Incomplete, ..crashed(0) });
+    controller.handle(1, Request::ReportLogs(request(&controller, 3, log)));
+    let report = request(&controller, 3, log);
+    for _ in 0..2 {
+        controller.handle(1, Request::ReportLogs(report.clone()));
+        let partition = &controller.pending_image().topic("t").expect("the topic exists").partitions()[0];
+        assert_eq!((partition.leader, partition.leader_epoch, partition.isr()), (1, 1, &[1, 2][..]));
+    }
+}
+
+#[test]
 fn elections_for_many_partitions_are_split_into_bounded_entries() {
     let mut controller = with_brokers(1, 2, false);
     for number in 0..3 {

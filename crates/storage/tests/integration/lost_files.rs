@@ -207,3 +207,19 @@ fn flipped_timestamp_does_not_expire_a_segment() {
     let (log, _) = open(&disk, &options, with_recovery_point(2), LastShutdown::Clean);
     assert_eq!(log.start_after_retention(NOW, 2).expect("read the timestamps"), 0);
 }
+
+/// The crash comes before the flush that would write the closed segment's summary.
+#[test]
+fn emptied_segment_of_a_compacted_log_is_noticed_without_its_summary() {
+    let (disk, segment) = (disk(), dir().join("00000000000000000000.log"));
+    let (mut log, _) = open(&disk, &replica(true), with_recovery_point(0), LastShutdown::Clean);
+    append_some(&mut log, 1, 10);
+    sync(&mut log);
+    let flushed = log.log_end_offset();
+    log.roll(NOW).expect("roll the log");
+    disk.crash(CrashMode::KeepAll);
+    disk.corrupt(&segment, Vec::clear).expect("empty the segment");
+    let (_, recovery) = open(&disk, &replica(true), with_recovery_point(flushed), LastShutdown::Unclean);
+    let ranges: Vec<_> = recovery.corrupt_ranges.iter().map(|range| (range.from_offset, range.to_offset)).collect();
+    assert_eq!(ranges, [(0, flushed)]);
+}

@@ -185,6 +185,12 @@ impl Partition {
         live_ranges(&state.log).find(needs_rebuild).map(|range| range.from_offset)
     }
 
+    /// Returns whether a rebuild is waiting because this replica has fetched in the current leader epoch, so that the
+    /// leader may still add it to the ISR.
+    pub(crate) fn needs_epoch_for_rebuild(&self) -> bool {
+        self.rebuild_offset().is_some() && self.state.lock().last_fetch_at.is_some()
+    }
+
     /// Returns the first offset from `from` on that is in the log and is not known to be corrupt.
     pub(crate) fn next_intact_offset(&self, from: Offset) -> Option<Offset> {
         let skip = |offset: Offset, range: &CorruptRange| {
