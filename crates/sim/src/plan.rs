@@ -225,6 +225,8 @@ impl Plan {
         let mut workloads = choose(rng, &WORKLOADS, 3);
         // A drain can leave too few voters to tolerate a node that is down or has lost data.
         workloads.retain(|workload| *workload != Workload::Drains || nodes > 1 && !needs_replicas);
+        // A node that runs with an outdated metadata log would accept the stale requests.
+        workloads.retain(|workload| *workload != Workload::StaleRequests || !kinds.contains(&ReplacedMetadata));
         settings.extend(workloads.contains(&Workload::Configs).then(|| ("metadata.read.quorum", "true".to_owned())));
         settings.extend((nodes > 1).then(|| ("controller.quorum.bootstrap.servers", servers.join(","))));
         Plan {

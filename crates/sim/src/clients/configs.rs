@@ -10,7 +10,7 @@ use chronik_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigs
 use tokio::time::sleep;
 
 use super::topics::create;
-use super::{Client, RunContext};
+use super::{Client, RunContext, host_of};
 use crate::checks::metadata::AckedWrite;
 use crate::checks::register::Register;
 
@@ -60,14 +60,24 @@ pub async fn watch(run: RunContext) {
     }
 }
 
-/// Starts and ends the drain of random nodes until the run ends.
+/// Starts and ends the drain of random nodes until the run ends. Then ends all drains, because a drained node gets no
+/// replicas of new topics.
 pub async fn drain_nodes(run: RunContext) {
-    while !run.is_over() {
-        let (node_id, is_drained) = ((1 + run.below(run.plan.nodes as u64)).to_string(), run.below(2) == 0);
-        let mut client = Client::new(&run.only(&format!("broker-{node_id}")));
-        let error = set(&mut client, (BROKER_RESOURCE, &node_id), "broker.drain", is_drained.to_string()).await;
+    let set_drain = async |node_id: u64, is_drained: bool| {
+        let (mut client, name) = (Client::new(&run.only(&host_of(node_id as i32))), node_id.to_string());
+        let error = set(&mut client, (BROKER_RESOURCE, &name), "broker.drain", is_drained.to_string()).await;
         run.trace.note(format_args!("{} set broker.drain={is_drained} for node {node_id}: {error:?}", run.name));
         sleep(Duration::from_millis(run.below(2_000))).await;
+        error
+    };
+    while !run.is_over() {
+        set_drain(1 + run.below(run.plan.nodes as u64), run.below(2) == 0).await;
+    }
+    // A delayed request can still start a drain, so the image decides when all have ended.
+    let drained = || Some(run.checker.lock().newest_image()?.brokers().find(|broker| broker.is_drained)?.id);
+    sleep(Duration::from_secs(2)).await;
+    while let Some(node_id) = drained() {
+        set_drain(node_id as u64, false).await;
     }
 }
 

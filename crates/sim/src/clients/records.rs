@@ -50,21 +50,24 @@ pub async fn produce(run: RunContext, parameters: Producer) {
     run.history.lock().records.register_producer(producer, is_idempotent);
     let mut client = Client::new(&run);
     let producer_id = if is_idempotent { Some(init_producer_id(&mut client).await) } else { None };
-    let (mut number, max_pause_ms) = (0, 40 << run.below(4));
+    let (mut number, mut max_end, max_pause_ms) = (0, 0, 40 << run.below(4));
     while number == 0 || !run.is_over() {
         let count = 1 + run.below(MAX_BATCH_RECORDS);
         // With replication, a write acknowledged with `acks=1` can be lost with its leader, so only standalone runs use
         // it.
         let acks = if run.plan.nodes == 1 && run.below(2) == 0 { 1 } else { -1 };
-        let mut timestamp_ms = wall_ms();
-        if elapsed_ms() < expired_until_ms {
-            timestamp_ms -= 2 * topics::RETENTION_MS;
-            run.history.lock().records.log_start(partition).begin_write((number + count) as i64);
-        }
+        let is_expired = elapsed_ms() < expired_until_ms;
+        let timestamp_ms = wall_ms() - if is_expired { 2 * topics::RETENTION_MS } else { 0 };
         let batch = batch(producer, number, count, producer_id, timestamp_ms, run.below(400));
         loop {
+            if is_expired {
+                // A retry can be stored again if retention has deleted the first copy together with the producer state.
+                max_end += count as i64;
+                run.history.lock().records.log_start(partition).begin_write(max_end);
+            }
             match send(&mut client, partition, acks, &batch).await {
                 ProduceResult::Acked(base) => {
+                    max_end = base + count as i64;
                     let mut history = run.history.lock();
                     history.acked_batches += 1;
                     let (topic, broker) = (run.topic, &client.run.broker);
