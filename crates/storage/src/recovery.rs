@@ -298,6 +298,10 @@ impl Recoverer<'_> {
                 to_offset: self.durable_offset,
             });
         }
+        if log_start > walk.end {
+            // The batches up to the log start offset were never read, so the sequence numbers may be outdated.
+            walk.producers = ProducerStates::new(self.options.producer_id_expiration_ms);
+        }
         let end = walk.end.max(self.durable_offset).max(log_start);
         walk.appendable &= end == walk.end;
         walk.end = end;

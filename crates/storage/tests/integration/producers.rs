@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use chronik_env::fs::Disk;
 use chronik_env::sim_disk::{CrashMode, Op};
 use chronik_protocol::builder::BatchBuilder;
-use chronik_storage::{LastShutdown, Log, LogOptions, SequenceCheck, SequenceError};
+use chronik_storage::{CheckpointedOffsets, LastShutdown, Log, LogOptions, SequenceCheck, SequenceError};
 
 use crate::common::*;
 
@@ -247,5 +247,17 @@ fn snapshot_below_the_first_segment_does_not_reject_the_next_sequence_number() {
     assert_eq!(log.delete_below_start(NOW).unwrap().removed_segments, 1);
     disk.crash(CrashMode::KeepAll);
     let (log, _) = open(&disk, &options(), with_recovery_point(0), LastShutdown::Unclean);
+    assert_eq!(check(&log, 1, 0, 2, 1), Ok(SequenceCheck::New));
+}
+
+/// A follower was down while the leader appended records and retention deleted them.
+#[test]
+fn log_that_ends_below_its_start_offset_does_not_reject_the_next_sequence_number() {
+    let disk = disk();
+    let mut log = open_clean(&disk);
+    append(&mut log, 1, 0, 0, 1);
+    log.close().unwrap();
+    let checkpointed = CheckpointedOffsets { log_start_offset: 2, recovery_point: 1 };
+    let (log, _) = open(&disk, &options(), checkpointed, LastShutdown::Clean);
     assert_eq!(check(&log, 1, 0, 2, 1), Ok(SequenceCheck::New));
 }
