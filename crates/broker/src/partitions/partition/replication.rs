@@ -256,6 +256,12 @@ impl Partition {
             if end > before {
                 self.record_append(state, end, response.records.len());
             }
+            // Recovery mistakes a compaction gap for a torn tail unless a producer snapshot follows it. The snapshot is
+            // flushed with the records that let this replica join the ISR.
+            let high_watermark = response.offsets.high_watermark;
+            if state.config.cleanup_policy.compact && before < high_watermark && high_watermark <= end {
+                state.log.snapshot_producers();
+            }
             match appended {
                 Ok(()) => {}
                 // The batches were corrupted in transit or do not continue this log. The local disk is fine, so the

@@ -10,7 +10,7 @@ use chronik_env::fs::Disk;
 use chronik_env::net::BoxFuture;
 use chronik_env::random::Random;
 use chronik_env::real;
-use chronik_env::sim_disk::{DiskCall, Failure, FaultRule, SimDisk};
+use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, SimDisk};
 use chronik_env::task::{Job, Tasks};
 use chronik_metadata::image::RemovalBound;
 use chronik_metadata::record::{PartitionRecord, TopicRecord};
@@ -509,6 +509,34 @@ fn follower_rejects_batch_with_epoch_newer_than_leader() {
     assert_eq!((apply_response(&next), partition.offsets().log_end), (NextFetch::BackOff, 1));
     next[15] = 1;
     assert_eq!((apply_response(&next), partition.offsets().log_end), (NextFetch::Continue, 2));
+}
+
+#[test]
+fn follower_that_copied_a_compacted_log_keeps_its_last_batch_in_a_crash() {
+    let Fixture { partition, disk, .. } = Fixture::new("sync");
+    let config = TopicConfig::resolve(&Settings::defaults(), [("cleanup.policy", "compact")].into_iter());
+    partition.set_config(Arc::new(config), LogOptions::default());
+    partition.apply_metadata(1, &led_by(2, 1), 0);
+    let batch = |offset: Offset| {
+        let mut builder = BatchBuilder::new().base_offset(offset);
+        builder.push(0, Some(b"k"), Some(b"v"), &[]);
+        builder.build().expect("the batch builds").to_vec()
+    };
+    let records = [batch(0), batch(5)].concat();
+    let position = partition.next_fetch().expect("the follower can fetch");
+    let (result, offsets) = (FetchReply::Records { first: Some(0) }, LeaderOffsets { log_start: 0, high_watermark: 6 });
+    let response =
+        LeaderResponse { result, records: &records, offsets, log_end: -1, is_complete: false, clean_offset: None };
+    assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::Continue);
+    partition.flush();
+
+    let files = FileCache::new(Arc::new(disk.image(CrashMode::KeepNone, 1)), BlockPool::default());
+    let replica = Some(ReplicaOptions { log_start_offset: 0, is_compacted: true });
+    let (path, options) = (Path::new(DIR).join("t-0"), LogOptions { replica, ..LogOptions::default() });
+    let checkpointed = CheckpointedOffsets { log_start_offset: 0, recovery_point: 0 };
+    let (log, _) = Log::open_in(&files, path, partition.key.topic_id, options, checkpointed, LastShutdown::Unclean, 0)
+        .expect("the log opens");
+    assert_eq!((log.log_end_offset(), log.corrupt_ranges().len()), (6, 0));
 }
 
 /// After an unclean election, the leader still has the values that the truncated records had replaced on the follower.
