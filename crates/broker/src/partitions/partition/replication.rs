@@ -166,14 +166,14 @@ impl Partition {
         let result = match action {
             FollowerAction::Append { .. } if is_outdated => {
                 let reason = "the leader may have removed tombstones that this replica has missed";
-                self.discard_records(&mut state, response.offsets.log_start, now_ms, reason)
+                self.discard_records(&mut state, leader_start, now_ms, reason)
             }
             // A replica that can be elected keeps its log, because it could otherwise lead without any records.
             FollowerAction::Truncate { to, lost }
                 if !response.is_complete && self.truncates_compacted(&state, to, lost.is_some()) =>
             {
                 let reason = "the leader lacks records that this replica may have used for compaction";
-                let discarded = self.discard_records(&mut state, response.offsets.log_start, now_ms, reason);
+                let discarded = self.discard_records(&mut state, leader_start, now_ms, reason);
                 discarded.map(|()| self.report_truncation(to..local_log.end, lost))
             }
             FollowerAction::Append { start_at } => self.append_from_leader(&mut state, start_at, response, now_ms),

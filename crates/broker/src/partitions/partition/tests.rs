@@ -550,7 +550,8 @@ fn follower_that_truncates_compacted_records_replicates_again() {
         partition.apply_metadata(1, &led_by(2, 1), 0);
         let position = partition.next_fetch().expect("the follower can fetch");
         let result = FetchReply::Diverges(EpochEnd { epoch: 0, end_offset: 2 });
-        let offsets = LeaderOffsets { log_start: 0, high_watermark: 2 };
+        // The metadata does not confirm this log start offset, so the log must not restart there.
+        let offsets = LeaderOffsets { log_start: 1, high_watermark: 2 };
         let response =
             LeaderResponse { result, records: &[], offsets, log_end: -1, is_complete: false, clean_offset: None };
         assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::ResetSession);
