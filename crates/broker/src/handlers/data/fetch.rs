@@ -655,7 +655,11 @@ async fn find(cx: &Context<'_>, image: &Image, target: &Target, params: &FetchPa
     let readable = match &found {
         topics::ResolvedTopic::Topic(topic) if params.is_debug_fetch || params.rack.is_some() => {
             match partitions.open(topic, *index, Partitions::get_replica).await {
-                Ok(replica) if partitions.may_lack_tombstones(image, &replica) => Err(ErrorCode::NotLeaderOrFollower),
+                // A repair gets a final error, because this replica may be waiting for the same records.
+                Ok(replica) if partitions.may_lack_tombstones(image, &replica) => {
+                    let is_repair = params.is_node && params.is_debug_fetch;
+                    Err(if is_repair { ErrorCode::CorruptMessage } else { ErrorCode::NotLeaderOrFollower })
+                }
                 found => found.map(Readable::Data),
             }
         }
