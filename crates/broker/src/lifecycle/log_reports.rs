@@ -75,8 +75,8 @@ impl BrokerLifecycle {
         let old_image = std::mem::replace(&mut leaderless.image, image.clone());
         for delta in image.changed_partitions(&old_image) {
             self.partitions.update_eligibility(delta.key, delta.new);
-            // The controller needs no report to elect a partition's only replica.
-            let needs_report = |new: &Partition| new.leader < 0 && new.replicas().len() > 1;
+            // The controller needs no report to elect a partition's only replica, if that is in the ELR.
+            let needs_report = |new: &Partition| new.leader < 0 && (new.replicas().len() > 1 || new.elr().is_empty());
             if delta.new.is_some_and(|new| needs_report(new) && new.has_replica_on(self.node.node_id)) {
                 leaderless.reports.insert(delta.key, None);
                 leaderless.unsent.insert(delta.key);
