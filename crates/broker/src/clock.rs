@@ -68,7 +68,8 @@ impl ClusterClock {
         // The wait cannot fail, because the metadata log keeps the channel of images open.
         let _ = controller.subscribe().wait_for(|image| image.quorum().next().is_some()).await;
         let (mut leaders, mut was_wrong) = (controller.log().subscribe_leader(), false);
-        loop {
+        // A failed log never finds a controller again. If startup replaces the log, it also starts a new task.
+        while !controller.log().has_failed() {
             let leader = *leaders.borrow_and_update();
             let sent_ms = self.local.monotonic_ms();
             let report = ClockReport { node_id, local_ms: self.local.wall_ms(), estimate: self.cluster_time() };

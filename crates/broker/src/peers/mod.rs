@@ -343,7 +343,9 @@ impl Peers {
             Some(id) if id == info.node_id => Some(info.address.clone()),
             id => id.and_then(|id| self.address_of(id)).map(|address| (address.host, address.port)),
         };
-        let quorum = self.log.load_full().and_then(|log| QuorumView::from_image(&log.image(), info.directory_id));
+        // A node that has lost entries does not vote, so forced recovery must not count it toward a majority.
+        let intact_log = self.log.load_full().filter(|log| !log.has_lost_entries());
+        let quorum = intact_log.and_then(|log| QuorumView::from_image(&log.image(), info.directory_id));
         Some(DiscoveryInfo { controller, quorum, ..info })
     }
 

@@ -322,11 +322,16 @@ impl LocalLog {
         !self.commands.is_closed() && !self.published.has_failed()
     }
 
-    /// Waits until the leader has shown that this node lost entries that it had acknowledged. The log has then failed.
-    /// Closing it records the loss, so that it cannot be opened again.
+    /// Returns whether the leader has shown that this node lost entries that it had acknowledged. The log has then
+    /// failed. Closing it records the loss, so that it cannot be opened again.
+    pub fn has_lost_entries(&self) -> bool {
+        self.published.lost_log_end().is_some()
+    }
+
+    /// Waits until [`LocalLog::has_lost_entries`] is true.
     pub async fn wait_for_lost_entries(&self) {
         // The failure notifies the subscribers. The wait cannot fail, because `self.published` holds the sender.
-        let _ = self.published.subscribe_leader().wait_for(|_| self.published.lost_log_end().is_some()).await;
+        let _ = self.published.subscribe_leader().wait_for(|_| self.has_lost_entries()).await;
     }
 
     /// Reports whether a snapshot message was sent completely to the member `to`.
