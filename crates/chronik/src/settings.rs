@@ -63,7 +63,12 @@ fn collect_layers(args: &Start, ephemeral_dir: Option<&Path>) -> Result<RawSetti
         let entry = |key: &str, value: String| Entry::new(key, value, EntryLocation::Argument("--ephemeral".into()));
         layers.push(Layer::new(
             ConfigOrigin::Default,
-            vec![entry("flush.mode", "async".into()), entry("log.dirs", dir.display().to_string())],
+            vec![
+                entry("flush.mode", "async".into()),
+                entry("log.dirs", dir.display().to_string()),
+                // The temporary directory is often on a tmpfs, where the reserve would occupy memory.
+                entry("log.dirs.reserved.bytes", "0".into()),
+            ],
         ));
     }
     if let Some(path) = &args.config {

@@ -67,7 +67,7 @@ impl Node {
         command.args(["--http", &self.http.to_string()]);
         command.args(["--node-id", &self.id.to_string(), "--join", &addresses.join(",")]);
         if args.ephemeral {
-            command.args(["--set", "flush.mode=async"]);
+            command.args(["--set", "flush.mode=async", "--set", "log.dirs.reserved.bytes=0"]);
         }
         args.set.iter().for_each(|pair| {
             command.args(["--set", pair]);
