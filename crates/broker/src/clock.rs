@@ -66,7 +66,7 @@ impl ClusterClock {
 
     async fn synchronize(self: Arc<Self>, node_id: BrokerId, controller: ControllerHandle) {
         // The wait cannot fail, because the metadata log keeps the channel of images open.
-        let _ = controller.subscribe().wait_for(|image| image.quorum().next().is_some()).await;
+        let _ = controller.log().subscribe_cluster().wait_for(|image| image.quorum().next().is_some()).await;
         let (mut leaders, mut was_wrong) = (controller.log().subscribe_leader(), false);
         // A failed log never finds a controller again. If startup replaces the log, it also starts a new task.
         while !controller.log().has_failed() {

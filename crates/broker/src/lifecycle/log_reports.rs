@@ -39,7 +39,8 @@ struct Leaderless {
 impl BrokerLifecycle {
     /// Sends log reports until the broker stops.
     pub(super) async fn report_logs(&self) {
-        let (mut images, mut leader) = (self.controller.subscribe(), self.controller.log().subscribe_leader());
+        let (mut images, mut leader) =
+            (self.controller.log().subscribe_cluster(), self.controller.log().subscribe_leader());
         let (mut leaderless, mut reported_to) = (Leaderless::default(), None);
         let (mut check_at, mut repeat_at) = (Instant::now(), Instant::now());
         loop {

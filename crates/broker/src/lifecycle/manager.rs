@@ -77,7 +77,12 @@ impl BrokerLifecycle {
             let run = async {
                 // A standalone broker is its own controller and needs no heartbeats, so they start only when it becomes
                 // a quorum member.
-                let _ = lifecycle.controller.subscribe().wait_for(|image| lifecycle.node.is_member(image)).await;
+                let _ = lifecycle
+                    .controller
+                    .log()
+                    .subscribe_cluster()
+                    .wait_for(|image| lifecycle.node.is_member(image))
+                    .await;
                 let (heartbeats, reports) = (lifecycle.send_heartbeats(), lifecycle.report_logs());
                 tokio::join!(biased; heartbeats, lifecycle.watch_for_isolation(), reports, lifecycle.store_members());
             };
@@ -87,7 +92,7 @@ impl BrokerLifecycle {
     }
 
     async fn send_heartbeats(&self) {
-        let (mut images, mut disk) = (self.controller.subscribe(), self.dir.subscribe());
+        let (mut images, mut disk) = (self.controller.log().subscribe_cluster(), self.dir.subscribe());
         let mut leader = self.controller.log().subscribe_leader();
         loop {
             let before = self.controller.image();
@@ -121,7 +126,7 @@ impl BrokerLifecycle {
 
     /// Keeps the addresses of the quorum members on disk, so that this node can rejoin if it loses its metadata log.
     async fn store_members(&self) {
-        let mut images = self.controller.subscribe();
+        let mut images = self.controller.log().subscribe_cluster();
         loop {
             let (dir, image) = (self.dir.clone(), self.controller.image());
             let (addresses, members): (_, Vec<_>) = (member_addresses(&image), image.quorum().cloned().collect());
@@ -140,7 +145,7 @@ impl BrokerLifecycle {
     /// the node was removed earlier and has rejoined, that old removal has no effect, because the local metadata
     /// already includes the new registration.
     async fn watch_for_removal(&self) {
-        let mut images = self.controller.subscribe();
+        let mut images = self.controller.log().subscribe_cluster();
         let removed = images.wait_for(|image| self.node.removal_reason(image).is_some()).await;
         let reason = removed.ok().and_then(|image| self.node.removal_reason(&image));
         // If the broker is already shutting down, its removal from the cluster is not treated as a fatal error, so that

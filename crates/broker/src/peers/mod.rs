@@ -236,7 +236,7 @@ impl Peers {
     /// Resolves the host names of all nodes in advance, until `log` stops. Followers have no connection to each other
     /// before an election or a leader change, and DNS may be failing by then.
     async fn prefetch_addresses(self: Arc<Self>, log: Arc<LocalLog>) {
-        let mut images = log.subscribe();
+        let mut images = log.subscribe_cluster();
         while images.wait_for(|image| image.quorum().nth(1).is_some()).await.is_ok() && log.is_running() {
             let image = log.image();
             for member in image.quorum() {

@@ -317,6 +317,14 @@ impl Image {
         self.configs.ptr_eq(&other.configs)
     }
 
+    /// Returns `true` if the quorum, the controller, the brokers and the existing partitions have not changed since
+    /// `before`. A result of `false` does not imply that they differ.
+    pub fn shares_cluster_state(&self, before: &Image) -> bool {
+        self.quorum.ptr_eq(&before.quorum)
+            && self.shares_brokers(before)
+            && (self.controller, self.partitions_version) == (before.controller, before.partitions_version)
+    }
+
     /// Returns the topics whose configs differ from those in `before`, including new topics that have configs. The cost
     /// depends on the size of the difference, not on the number of topics.
     pub fn reconfigured_topics(&self, before: &Image) -> BTreeSet<TopicId> {

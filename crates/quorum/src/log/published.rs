@@ -22,6 +22,8 @@ pub(crate) struct PublishedState {
     leader: watch::Sender<LeaderInfo>,
     image: ArcSwap<Image>,
     images: watch::Sender<Arc<Image>>,
+    /// The same images as `images`, but with fewer notifications; see [`crate::MetadataLog::subscribe_cluster`].
+    cluster_images: watch::Sender<Arc<Image>>,
     /// The replication progress of each quorum member; see [`crate::MetadataLog::progress`].
     progress: ArcSwap<Vec<MemberProgress>>,
     /// The offset and hash of a recent metadata image; see [`crate::MetadataLog::fingerprint`].
@@ -41,6 +43,7 @@ impl PublishedState {
         PublishedState {
             leader: watch::Sender::new(leader),
             image: ArcSwap::new(Arc::clone(&image)),
+            cluster_images: watch::Sender::new(Arc::clone(&image)),
             images: watch::Sender::new(image),
             progress: ArcSwap::default(),
             fingerprint: ArcSwapOption::empty(),
@@ -60,6 +63,10 @@ impl PublishedState {
         self.images.subscribe()
     }
 
+    pub fn subscribe_cluster(&self) -> watch::Receiver<Arc<Image>> {
+        self.cluster_images.subscribe()
+    }
+
     pub fn subscribe_leader(&self) -> watch::Receiver<LeaderInfo> {
         self.leader.subscribe()
     }
@@ -71,6 +78,10 @@ impl PublishedState {
     /// Makes `image` the latest committed metadata image and notifies subscribers.
     pub fn publish(&self, image: Arc<Image>) {
         self.image.store(Arc::clone(&image));
+        self.cluster_images.send_if_modified(|last| {
+            let before = std::mem::replace(last, Arc::clone(&image));
+            !image.shares_cluster_state(&before)
+        });
         self.images.send_replace(image);
     }
 

@@ -382,6 +382,10 @@ impl MetadataLog for LocalLog {
         self.published.subscribe()
     }
 
+    fn subscribe_cluster(&self) -> watch::Receiver<Arc<Image>> {
+        self.published.subscribe_cluster()
+    }
+
     fn subscribe_leader(&self) -> watch::Receiver<LeaderInfo> {
         self.published.subscribe_leader()
     }
