@@ -45,11 +45,16 @@ impl ClusterClock {
     ) {
         let trusts_own_clock = is_injected(Fault::LocalClockTrusted);
         if trusts_own_clock || controller.image().quorum().next().is_none() {
-            self.estimate.store(Arc::new(TimeEstimate::ALONE));
+            self.use_own_clock();
         }
         if !trusts_own_clock {
             stop.spawn(tasks, Box::pin(self.clone().synchronize(node_id, controller)));
         }
+    }
+
+    /// Trusts the machine's clock until a controller provides the cluster's time.
+    pub(crate) fn use_own_clock(&self) {
+        self.estimate.store(Arc::new(TimeEstimate::ALONE));
     }
 
     /// Waits until the wall clock can be trusted. Nothing may expire before then.

@@ -558,6 +558,9 @@ pub struct RegisterBroker {
 pub struct RegisteredBroker {
     /// The broker epoch, which increases each time the broker with this ID restarts and registers again.
     pub broker_epoch: i64,
+    /// Whether the controller tells nodes the cluster's time (decision 0048). A controller of an earlier version does not.
+    #[serde(default)]
+    pub keeps_time: bool,
 }
 
 /// A broker's periodic heartbeat, which reports its metadata offset and desired state to the controller (KIP-631).

@@ -6,7 +6,7 @@ use std::time::Duration;
 use chronik_config::{BrokerConfig, HostPort, Listener};
 use chronik_env::Env;
 use chronik_metadata::record::Endpoint;
-use chronik_metadata::request::RegisterBroker;
+use chronik_metadata::request::{RegisterBroker, RegisteredBroker};
 use chronik_protocol::Uuid;
 use chronik_protocol::types::BrokerId;
 use chronik_quorum::{ControllerHandle, SubmitError};
@@ -25,6 +25,8 @@ pub(crate) struct BrokerEpochs {
     /// The epoch of the registration that this one replaced, or -1 if there was none. It equals `current` if the
     /// request was repeated after it had taken effect.
     pub(crate) previous: i64,
+    /// Whether the controller that accepted the registration provides the cluster's time.
+    pub(crate) has_cluster_time: bool,
 }
 
 /// The broker's registration request. Its endpoints and IDs are fixed for the lifetime of the process.
@@ -68,7 +70,13 @@ impl Registration {
             let replaces = controller.image().broker(node_id).map_or(-1, |broker| broker.epoch);
             let request = RegisterBroker { previous_epoch: Some(replaces), ..request.clone() };
             let (reason, is_final) = match controller.register_broker(request).await {
-                Ok(Ok(registered)) => return Ok(BrokerEpochs { current: registered.broker_epoch, previous: replaces }),
+                Ok(Ok(RegisteredBroker { broker_epoch, keeps_time })) => {
+                    return Ok(BrokerEpochs {
+                        current: broker_epoch,
+                        previous: replaces,
+                        has_cluster_time: keeps_time,
+                    });
+                }
                 Ok(Err(e)) => (e.to_string(), !e.is_retriable()),
                 // The controller is out of disk space or file descriptors. If it is another node, a retry can succeed,
                 // because a controller that cannot write to its disk transfers leadership.

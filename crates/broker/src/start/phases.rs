@@ -146,6 +146,9 @@ impl Node {
             if let Some(epochs) = epochs {
                 // The quorum has accepted this node's log, so the node no longer reports that the log is a copy.
                 network.peers.set_discovery_info(started.node.discovery_info(Some(dir.identity().cluster_id.as_str())));
+                if !epochs.has_cluster_time {
+                    self.clock.use_own_clock();
+                }
                 metadata::unless_failed(&started.controller, self.clock.wait_until_synchronized()).await?;
                 return Ok((started, epochs));
             }
