@@ -161,7 +161,11 @@ impl FaultDriver {
                 Fault::IgnoredFsync { node } => self.crash(cluster, node, CrashMode::KeepNone),
                 // A broker whose disk has failed exits only if other brokers can take over.
                 Fault::FailingDisk { node, .. } if cluster.size() == 1 => self.crash(cluster, node, CrashMode::Process),
-                Fault::FullDisk { node, .. } => self.capacities[node] = None,
+                Fault::FullDisk { node, .. } => {
+                    let fills =
+                        |active: &ScheduledFault| matches!(active.fault, Fault::FullDisk { node: n, .. } if n == node);
+                    self.capacities[node].take_if(|_| !self.active.iter().any(fills));
+                }
                 _ => {}
             }
         }

@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use chronik_protocol::StrBytes;
 use chronik_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use chronik_protocol::messages::{GroupId, OffsetCommitRequest};
+use chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use chronik_protocol::messages::{GroupId, OffsetCommitRequest, OffsetFetchRequest};
 use tokio::time::sleep;
 
 use super::{Client, RunContext};
 use crate::checks::metadata::AckedWrite;
 
-/// Commits increasing offsets until the run ends, and at least once. After a failure the client moves on to a new
-/// group, because the failed request could still arrive and overwrite a later offset.
+/// Commits increasing offsets until the run ends, and at least once. The client often moves on to a new group. It
+/// always does after a failure, because the failed request could still arrive and overwrite a later offset.
 pub async fn commit(run: RunContext) {
     let mut client = Client::new(&run);
     for number in 0.. {
@@ -20,6 +21,16 @@ pub async fn commit(run: RunContext) {
         while commit_one(&mut client, &group_id, offset).await {
             if run.is_over() {
                 return;
+            }
+            // Any broker that believes that it is the coordinator must know of the commit.
+            let mut reader = Client::new(&run);
+            if let Some(stale) = fetch(&mut reader, &group_id, 0).await.filter(|fetched| *fetched != offset) {
+                reader
+                    .run
+                    .report(Err(format!("G1: group {group_id} committed offset {offset}, but then read {stale}")));
+            }
+            if run.below(4) == 0 {
+                break;
             }
             offset += 1;
             sleep(Duration::from_millis(run.below(200))).await;
@@ -44,4 +55,16 @@ async fn commit_one(client: &mut Client, group_id: &str, offset: i64) -> bool {
         client.run.record_ack(AckedWrite::Committed { group_id, topic, partition: 0 }, offset);
     }
     error == Some(0)
+}
+
+/// Returns the committed offset of a partition, which is -1 if there is none, or `None` if the request fails.
+pub(super) async fn fetch(client: &mut Client, group_id: &str, partition: i32) -> Option<i64> {
+    let topic =
+        OffsetFetchRequestTopic::default().with_name(client.run.topic_name()).with_partition_indexes(vec![partition]);
+    let request = OffsetFetchRequest::default()
+        .with_group_id(GroupId(StrBytes::from_string(group_id.to_owned())))
+        .with_topics(Some(vec![topic]));
+    let response = client.call(&request, 5).await.filter(|response| response.error_code == 0)?;
+    let fetched = response.topics.first()?.partitions.first().filter(|fetched| fetched.error_code == 0)?;
+    Some(fetched.committed_offset)
 }

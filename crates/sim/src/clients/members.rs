@@ -8,15 +8,13 @@ use chronik_protocol::StrBytes;
 use chronik_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use chronik_protocol::messages::join_group_response::JoinGroupResponseMember;
 use chronik_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use chronik_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use chronik_protocol::messages::{
-    GroupId, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest, OffsetFetchRequest,
-    SyncGroupRequest,
+    GroupId, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest, SyncGroupRequest,
 };
 use tokio::time::sleep;
 
-use super::{Client, PARTITIONS, RETRY_BACKOFF, RunContext};
+use super::{Client, PARTITIONS, RETRY_BACKOFF, RunContext, commits};
 use crate::checks::groups::{self, SESSION_TIMEOUT_MS};
 use crate::checks::metadata::AckedWrite;
 use crate::sim_env::elapsed_ms;
@@ -237,12 +235,8 @@ fn assignments(members: &[JoinGroupResponseMember]) -> Vec<SyncGroupRequestAssig
 /// fails.
 async fn fetch_offset(client: &mut Client, partition: i32) -> Option<i64> {
     let lower_bound = client.run.history.lock().group.committed(partition).lower_bound();
-    let topic =
-        OffsetFetchRequestTopic::default().with_name(client.run.topic_name()).with_partition_indexes(vec![partition]);
-    let request = OffsetFetchRequest::default().with_group_id(group_id()).with_topics(Some(vec![topic]));
-    let response = client.call(&request, 5).await.filter(|response| response.error_code == 0)?;
-    let fetched = response.topics.first()?.partitions.first().filter(|fetched| fetched.error_code == 0)?;
-    let result = client.run.history.lock().group.committed(partition).check_read(lower_bound, fetched.committed_offset);
+    let offset = commits::fetch(client, GROUP, partition).await?;
+    let result = client.run.history.lock().group.committed(partition).check_read(lower_bound, offset);
     client.run.report(result);
-    Some(fetched.committed_offset)
+    Some(offset)
 }

@@ -19,7 +19,7 @@ fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
         Fault::ElectionIgnoresLogs | Fault::IncompleteReplicaLeads => (corrupts, &["D"]),
         Fault::ReplicaLossUnnoticed | Fault::LocalLogStartTrusted => (corrupts, &["D"]),
         Fault::LatestOffsetUnconfirmed => (plan.nodes > 1 && has(Workload::ListOffsets), &["D13"]),
-        Fault::CommittedOffsetUnconfirmed => (plan.nodes > 1 && has(Workload::Group), &["G1"]),
+        Fault::CommittedOffsetUnconfirmed => (plan.nodes > 1 && has(Workload::Commits), &["G1"]),
         Fault::NoMetadataReserve => (plan.finale == Some(Finale::AllDisksFull), &["L3"]),
         Fault::LocalClockTrusted => (plan.nodes > 2 && plan.kinds.contains(&FaultKind::WrongClock), &["D", "G1"]),
         Fault::LossyVoterVotes => (corrupts || plan.kinds.contains(&FaultKind::Restore), &["M", "G1"]),
