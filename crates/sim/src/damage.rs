@@ -128,8 +128,15 @@ impl Saboteur {
         use Corruption::*;
         let (disk, rng) = (cluster.disk(node), &mut self.rng);
         // Most files are indexes and checkpoints, so the files that hold data are chosen more often than their share.
-        let (directory, suffix) =
-            *rng.pick(&[("", ""), ("", ""), (TOPIC, ""), (TOPIC, ".log"), (TOPIC, ".log"), ("__meta", ".log")]);
+        let (directory, suffix) = *rng.pick(&[
+            ("", ""),
+            ("", ""),
+            (TOPIC, ""),
+            (TOPIC, ".log"),
+            (TOPIC, ".log"),
+            ("compacted", ".log"),
+            ("__meta", ".log"),
+        ]);
         let mut files = files_below(&disk, Path::new(DATA_DIR));
         files.retain(|path| path.to_str().is_some_and(|path| path.contains(directory) && path.ends_with(suffix)));
         if files.is_empty() {

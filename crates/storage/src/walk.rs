@@ -171,6 +171,16 @@ impl Recoverer<'_> {
         };
         let first = dirty.min(from_snapshot).min(if epochs.is_some() { last } else { 0 });
         let mut walk = self.walk(first, verify_from, snapshot, epochs.cloned().unwrap_or_default())?;
+        // The CRC does not cover a batch's length. If the scan stumbles after a batch whose CRC it has skipped, the
+        // length of that batch may be the cause, and the position of the invalid data would be wrong.
+        let follows_unverified = walk.torn.is_some() && walk.end <= verify_from;
+        let has_stumbled = follows_unverified || !walk.corrupt_ranges.is_empty() || !walk.trimmed.is_empty();
+        let verify_from = if has_stumbled && self.options.replica.is_some() {
+            walk = self.walk(first, 0, snapshot, epochs.cloned().unwrap_or_default())?;
+            0
+        } else {
+            verify_from
+        };
         if walk.epoch_conflict {
             walk = self.walk(0, verify_from, snapshot, EpochCache::default())?;
         }

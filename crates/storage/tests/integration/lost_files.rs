@@ -223,3 +223,16 @@ fn emptied_segment_of_a_compacted_log_is_noticed_without_its_summary() {
     let ranges: Vec<_> = recovery.corrupt_ranges.iter().map(|range| (range.from_offset, range.to_offset)).collect();
     assert_eq!(ranges, [(0, flushed)]);
 }
+
+/// Recovery skips the CRCs below the recovery point, so it first notices the batch after the corrupt one.
+#[test]
+fn flipped_length_is_attributed_to_its_own_batch() {
+    let (disk, batches) = write_log();
+    let (size, segments) = (batches[0].len(), log_names(&disk));
+    let last_closed = &segments[segments.len() - 2];
+    disk.corrupt(&dir().join(last_closed), |bytes| bytes[size + 11] ^= 1).expect("modify the file");
+    let base_offset: i64 = last_closed[..20].parse().expect("the name is an offset");
+    let (_, recovery) = open(&disk, &replica(false), with_recovery_point(base_offset + 6), LastShutdown::Unclean);
+    let ranges: Vec<_> = recovery.corrupt_ranges.iter().map(|range| (range.from_offset, range.from_position)).collect();
+    assert_eq!(ranges, [(base_offset + 2, size as u64)]);
+}

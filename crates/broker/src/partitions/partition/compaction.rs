@@ -73,7 +73,11 @@ impl Partition {
             if state.rejection.is_some() || needs_bound { Ok(false) } else { state.log.replace_segments(rewritten) }
         };
         match compaction.run(should_continue, replace) {
-            Ok(result) => self.record_compaction(&compaction, removal_offset, result),
+            Ok(result) => {
+                // Until the new segments' sizes are flushed, recovery could not tell a truncated one from a gap.
+                self.flush();
+                self.record_compaction(&compaction, removal_offset, result);
+            }
             Err(e) => self.handle_compaction_error(&e),
         }
     }
