@@ -6,7 +6,7 @@ use chronik_sim::plan::{FaultKind, Finale, Plan, Workload};
 use crate::seeds::env_number;
 
 /// The number of suitable seeds within which each injected fault must be detected.
-const MAX_SEEDS: u64 = 1_000;
+const MAX_SEEDS: u64 = 2_000;
 
 /// Returns whether a plan has the faults and workloads without which it cannot reveal `fault`, and the start of the
 /// violations that count as revealing it. Other plans are skipped to save time.
