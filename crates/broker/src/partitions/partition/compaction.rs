@@ -74,7 +74,9 @@ impl Partition {
         };
         match compaction.run(should_continue, replace) {
             Ok(result) => {
-                // Until the new segments' sizes are flushed, recovery could not tell a truncated one from a gap.
+                // Until the new segments' sizes are flushed, recovery could not tell a truncated one from a gap. An
+                // fsync that was queued before the compaction does not cover them.
+                self.finish_syncs(&mut self.state.lock());
                 self.flush();
                 self.record_compaction(&compaction, removal_offset, result);
             }
