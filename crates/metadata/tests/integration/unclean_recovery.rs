@@ -4,6 +4,7 @@
 use chronik_metadata::Record;
 use chronik_metadata::controller::{Controller, ControllerConfig, ElectionKind};
 use chronik_metadata::request::*;
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::common::*;
 
@@ -202,4 +203,45 @@ fn partition_that_is_created_below_the_minimum_isr_has_its_other_replicas_in_the
         let partition = &controller.pending_image().topic(name).expect("the topic exists").partitions()[0];
         assert_eq!((partition.isr(), partition.elr()), (&[1][..], elr), "{name}");
     }
+}
+
+/// Returns a cluster of three brokers in which `t-0` is in leader epoch 2, so that its logs can end in different epochs.
+fn cluster_in_epoch_2() -> Controller {
+    let mut controller = cluster(3);
+    let partitions = vec![(controller.pending_image().topic("t").expect("the topic exists").id, 0)];
+    let request = RaiseLeaderEpochs { broker_id: 1, broker_epoch: None, partitions, above_epoch: 1 };
+    assert_eq!(controller.handle(1, Request::RaiseLeaderEpochs(request)).response, Response::RaiseLeaderEpochs(Ok(1)));
+    controller
+}
+
+/// Restarts all three brokers after a crash, which must leave `elr` eligible. Returns the leader that is elected if
+/// their logs have the given last epochs and end offsets.
+fn leader_after_crash(before: &Controller, elr: &[BrokerId], logs: [(LeaderEpoch, Offset); 3]) -> BrokerId {
+    let mut controller = restart_controller(before);
+    advance_time(&mut controller, 0, SESSION_MS, &[]);
+    assert_eq!(state(&controller), (-1, vec![], elr.to_vec()));
+    assert!([1, 2, 3].iter().all(|id| try_register(&mut controller, *id, RESTARTED)));
+    advance_time(&mut controller, SESSION_MS, SESSION_MS, &[1, 2, 3]);
+    for (id, (last_epoch, end_offset)) in (1..).zip(logs) {
+        report_logs(&mut controller, SESSION_MS, id, LogSummary { last_epoch, ..crashed(end_offset) });
+    }
+    state(&controller).0
+}
+
+/// This is a known case of data loss. Leader epoch 2 starts at offset 50, and broker 1 has truncated its log at a
+/// corrupt batch. The other logs do not show whether they have its records of an earlier epoch.
+#[test]
+fn last_isr_member_that_truncated_into_an_earlier_epoch_beats_complete_replicas() {
+    let mut controller = cluster_in_epoch_2();
+    controller.handle(1, set_configs(ConfigResource::Broker(None), &[("min.insync.replicas", Some("1"))]));
+    advance_time(&mut controller, 0, SESSION_MS, &[1]);
+    assert_eq!(leader_after_crash(&controller, &[1], [(2, 60), (2, 100), (2, 100)]), 2);
+    assert_eq!(leader_after_crash(&controller, &[1], [(0, 10), (2, 100), (2, 100)]), 1);
+}
+
+/// This is a known case of data loss. Broker 2 was restored from a copy that ends in uncommitted records of leader
+/// epoch 1. The leader of epoch 2 has since committed 100 records of epoch 0, and has appended none.
+#[test]
+fn restored_copy_with_an_uncommitted_later_epoch_beats_complete_replicas() {
+    assert_eq!(leader_after_crash(&cluster_in_epoch_2(), &[1, 2, 3], [(0, 100), (1, 50), (0, 100)]), 2);
 }

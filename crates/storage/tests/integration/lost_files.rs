@@ -236,3 +236,16 @@ fn flipped_length_is_attributed_to_its_own_batch() {
     let ranges: Vec<_> = recovery.corrupt_ranges.iter().map(|range| (range.from_offset, range.from_position)).collect();
     assert_eq!(ranges, [(base_offset + 2, size as u64)]);
 }
+
+/// This is a known case of data loss. Without its index files and its summary, the segment looks like an offset gap.
+#[test]
+fn compacted_log_skips_a_segment_that_is_lost_together_with_the_summaries() {
+    let (disk, batches) = write_log();
+    let lost = log_names(&disk).remove(1);
+    let lost_batches = split(&contents(&disk, &lost));
+    let is_lost = |name: &&String| name.starts_with(&lost[..20]) || *name == "index-summaries";
+    names(&disk).iter().filter(is_lost).for_each(|name| delete(&disk, name));
+    let (log, _) = open(&disk, &replica(true), with_recovery_point(END), LastShutdown::Clean);
+    let remaining: Vec<_> = batches.into_iter().filter(|batch| !lost_batches.contains(batch)).collect();
+    assert!(read_all(&log) == remaining && log.corrupt_ranges().is_empty());
+}

@@ -179,6 +179,37 @@ fn cluster_starts_after_all_nodes_are_moved_to_copies() {
     });
 }
 
+/// This is a known case of data loss. The two voters conclude that the operator has restored the whole cluster.
+#[test]
+fn majority_that_is_restored_from_outdated_copies_loses_later_metadata() {
+    run_cluster(async |brokers, nodes| {
+        let [controller, restored @ ..] = nodes;
+        create_replicated_topic(&brokers, &nodes).await;
+        until_healthy(&brokers).await;
+        let mut copies = Vec::new();
+        for node in restored {
+            let copy = disk(&brokers, node).await.image(CrashMode::KeepAll, 1);
+            write_files(&copy, METADATA_DIR, &read_files(&copy, METADATA_DIR));
+            copies.push((node, copy));
+        }
+        set_retention(&brokers, controller).await;
+        until_retention_is_set(&brokers, restored[0]).await;
+        for node in nodes {
+            crash(&brokers, node, CrashMode::Process).await;
+        }
+        for (node, copy) in copies {
+            brokers.with_cluster(move |cluster| cluster.set_checked(node, false)).await;
+            brokers.with_cluster(move |cluster| cluster.replace_disk_of_member(node, copy)).await;
+            launch(&brokers, node).await;
+        }
+        for node in restored {
+            assert_eq!(brokers.wait_for_start(node).await, Ok(()));
+        }
+        let mut client = Client::new(brokers.connect(restored[0]).await);
+        assert_eq!(client.config("t", "retention.ms").await, "604800000", "the config should have its default again");
+    });
+}
+
 #[test]
 fn node_exits_if_its_new_metadata_log_fails_while_it_joins() {
     run_cluster(async |brokers, [_, node, _]| {

@@ -8,8 +8,8 @@ use chronik_metadata::Image;
 use chronik_protocol::StrBytes;
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use chronik_protocol::messages::{GroupId, ListOffsetsRequest, OffsetFetchRequest, TopicName};
-use chronik_sim::cluster::{Cluster, name};
-use chronik_sim::script::Brokers;
+use chronik_sim::cluster::{Cluster, Options, name};
+use chronik_sim::script::{Brokers, simulate};
 use tokio::time::{Duration, sleep};
 
 use crate::scenarios::client::{Client, EARLIEST, LATEST, delete_records_request, fetch_request};
@@ -23,6 +23,7 @@ const LEADER_NOT_AVAILABLE: i16 = 5;
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 const NOT_COORDINATOR: i16 = 16;
 const OFFSET_NOT_AVAILABLE: i16 = 78;
+const MONTH_MS: i64 = 30 * 86_400_000;
 const GROUPS: [&str; 16] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o", "p"];
 
 async fn connect(brokers: &Brokers, node: usize) -> Client {
@@ -186,7 +187,6 @@ async fn set_clock_error(brokers: &Brokers, node: usize, error_ms: i64) {
 /// other broker returns, so the two cannot tell whose clock is wrong.
 #[test]
 fn one_wrong_clock_expires_nothing_and_rejects_no_records() {
-    const MONTH_MS: i64 = 30 * 86_400_000;
     let settings = [("log.retention.check.interval.ms", "200"), ("offsets.retention.check.interval.ms", "200")];
     for (error_ms, restarts) in [(MONTH_MS, false), (-MONTH_MS, false), (MONTH_MS, true), (-MONTH_MS, true)] {
         let trace = run_cluster_with(&settings, async move |brokers, nodes| {
@@ -232,4 +232,22 @@ fn one_wrong_clock_expires_nothing_and_rejects_no_records() {
         });
         assert!(trace.iter().any(|line| line.contains("this node's clock is wrong")), "{}", trace.join("\n"));
     }
+}
+
+/// This is a known case of data loss. In the cluster, the leader's own clock is the only correct one.
+#[test]
+fn records_expire_early_if_most_clocks_jump_forward() {
+    async fn expire(brokers: Brokers, leader: usize, wrong: &[usize]) {
+        let mut client = create_replicated_topic(&brokers, &[leader]).await;
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(client.read_all("t").await, ["first"]);
+        for node in wrong {
+            set_clock_error(&brokers, *node, MONTH_MS).await;
+        }
+        wait_for(&brokers, "the record expires", async { while client.offset("t", EARLIEST).await == 0 {} }).await;
+    }
+    let settings = [("log.retention.check.interval.ms", "200")];
+    let options = Options { settings: &settings, ..Options::new("standalone node with a wrong clock") };
+    simulate(1, options, |brokers| expire(brokers, 0, &[0])).unwrap();
+    run_cluster_with(&settings, async |brokers, [leader, wrong @ ..]| expire(brokers, leader, &wrong).await);
 }
