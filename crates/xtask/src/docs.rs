@@ -3,6 +3,7 @@
 mod chart;
 mod compatibility;
 mod links;
+mod named_tests;
 mod results;
 
 use std::fs;
@@ -28,11 +29,12 @@ pub fn write() -> Result<(), Failed> {
     run(cargo(&["test", "--quiet", "--lib", "reference_page"]).env("WRITE_PAGE", "1"))
 }
 
-/// Returns one message for each stale generated file, broken link and page that is missing from the book.
+/// Returns one message for each stale generated file, broken link, page that is missing from the book, and fault
+/// combination without a test.
 pub fn problems() -> Result<Vec<String>, Failed> {
     let stale = pages()?.into_iter().filter(|(path, text)| fs::read_to_string(path).ok().as_ref() != Some(text));
     let stale = stale.map(|(path, _)| format!("{} is stale: run `cargo xtask docs`", path.display()));
-    Ok(stale.chain(links::problems()?).collect())
+    Ok(stale.chain(links::problems()?).chain(named_tests::problems()?).collect())
 }
 
 fn write_page((path, text): &Page) -> Result<(), Failed> {
