@@ -72,15 +72,22 @@ impl Partition {
             // may have been opened again.
             if state.rejection.is_some() || needs_bound { Ok(false) } else { state.log.replace_segments(rewritten) }
         };
-        match compaction.run(should_continue, replace) {
-            Ok(result) => {
-                // Until the new segments' sizes are flushed, recovery could not tell a truncated one from a gap. An
-                // fsync that was queued before the compaction does not cover them.
-                self.finish_syncs(&mut self.state.lock());
-                self.flush();
-                self.record_compaction(&compaction, removal_offset, result);
-            }
-            Err(e) => self.handle_compaction_error(&e),
+        let result = compaction.run(should_continue, replace).inspect_err(|e| self.handle_compaction_error(e));
+        // A compaction that ended early may have replaced segments too.
+        self.flush_segment_sizes();
+        if let Ok(result) = result {
+            self.record_compaction(&compaction, removal_offset, result);
+        }
+    }
+
+    /// Flushes the sizes of the compacted segments, without which recovery cannot tell a truncated one from a gap.
+    fn flush_segment_sizes(self: &Arc<Self>) {
+        let mut state = self.state.lock();
+        if state.rejection.is_none() {
+            // An fsync that was queued before the compaction does not cover the sizes.
+            self.finish_syncs(&mut state);
+            drop(state);
+            self.flush();
         }
     }
 

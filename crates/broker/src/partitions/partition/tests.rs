@@ -29,6 +29,8 @@ use super::*;
 use crate::directory::Checkpoints;
 use crate::partitions::purgatory::Waiter;
 
+mod compacted_segments;
+
 const DIR: &str = "/data";
 
 /// A task runner that queues fsync jobs until the test runs them.
