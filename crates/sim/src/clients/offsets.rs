@@ -7,7 +7,6 @@ use chronik_protocol::messages::{BrokerId, ListOffsetsRequest};
 use tokio::time::sleep;
 
 use super::{Client, RETRY_BACKOFF, RunContext};
-use crate::plan::FaultKind;
 
 /// The ListOffsets timestamp that requests the log start offset.
 pub(super) const EARLIEST: i64 = -2;
@@ -23,10 +22,7 @@ pub async fn watch(run: RunContext, partition: i32) {
             let records = &mut run.history.lock().records;
             (records.log_start(partition).lower_bound(), records.end(partition))
         };
-        // A leader whose disk is full deletes expired records before the other replicas do (decision 0044).
-        let can_fill_up =
-            run.plan.kinds.contains(&FaultKind::FullDisk) || run.plan.kinds.contains(&FaultKind::FailingDisk);
-        let timestamp = if run.below(4) == 0 && !can_fill_up { EARLIEST } else { LATEST };
+        let timestamp = if run.below(4) == 0 { EARLIEST } else { LATEST };
         if let Some(offset) = list(&mut client, partition, timestamp).await {
             let records = &mut run.history.lock().records;
             client.run.report(match timestamp {

@@ -10,6 +10,7 @@ use chronik_protocol::Uuid;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use chronik_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use chronik_protocol::types::Offset;
 use tracing::warn;
 
 use super::Context;
@@ -32,10 +33,10 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DeleteRecordsRequest) -> D
         topics.push((topic, partitions));
     }
     cx.broker.reconciler.wait_for(Stage::Logs).await;
-    // A broker that has lost leadership cannot report the new log start offset, so the client must retry on the new
-    // leader.
-    let log_start = |partition: Arc<Partition>| {
-        partition.is_leader().then(|| partition.offsets().log_start).ok_or(ErrorCode::NotLeaderOrFollower)
+    // A broker that has lost leadership may not have applied the new log start offset, so the client must retry on the
+    // new leader.
+    let log_start = |(partition, log_start): (Arc<Partition>, Offset)| {
+        partition.is_leader().then_some(log_start).ok_or(ErrorCode::NotLeaderOrFollower)
     };
     let topics = topics.into_iter().map(|(topic, partitions)| {
         let results = topic.partitions.iter().zip(partitions).map(|(requested, deleted)| {
@@ -50,8 +51,8 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DeleteRecordsRequest) -> D
     DeleteRecordsResponse::default().with_topics(topics.collect())
 }
 
-/// Asks the controller to advance the log start offset. The change takes effect when this broker applies the new
-/// metadata.
+/// Asks the controller to advance the log start offset, and returns the partition and the resulting offset. The change
+/// takes effect when this broker applies the new metadata.
 ///
 /// `controller_error` holds the failure of an earlier partition's controller request. It is returned without a new
 /// attempt, because each attempt could take seconds. For the same reason, `leadership` is confirmed only once.
@@ -62,7 +63,7 @@ async fn delete(
     offset: i64,
     controller_error: &mut Option<ErrorCode>,
     leadership: &mut Option<Leadership>,
-) -> Result<Arc<Partition>, ErrorCode> {
+) -> Result<(Arc<Partition>, Offset), ErrorCode> {
     let image = cx.broker.controller.image();
     let (partition, topic_id) = find(cx, &image, topic, index).await?;
     let policy = partition.config().cleanup_policy;
@@ -76,14 +77,16 @@ async fn delete(
         let may_be_committed = !is_current && (0..=offsets.log_end).contains(&offset);
         return Err(if may_be_committed { ErrorCode::LeaderNotAvailable } else { ErrorCode::OffsetOutOfRange });
     }
-    if offset > offsets.log_start {
+    // Retention may advance the local log start offset before the response is sent, without a commit.
+    let mut log_start = offsets.log_start;
+    if offset > log_start {
         if let Some(error) = *controller_error {
             return Err(error);
         }
         // The controller rejects the deletion if leadership has changed since the offsets were read.
         let request = ChangeLogStart { topic_id, partition: index, offset, leader_epoch: Some(offsets.leader_epoch) };
         match cx.broker.controller.change_log_start(request).await {
-            Ok(Ok(_)) => {}
+            Ok(Ok(committed)) => log_start = committed,
             Ok(Err(e)) => return Err(e.code()),
             Err(e) => {
                 warn!(topic, partition = index, "failed to delete records because the controller request failed: {e}");
@@ -93,7 +96,7 @@ async fn delete(
     }
     // More records may be committed than this leader knows, so the client must retry. The known ones are deleted
     // anyway, because the followers may need that disk space to catch up.
-    if deletes_all && !is_current { Err(ErrorCode::LeaderNotAvailable) } else { Ok(partition) }
+    if deletes_all && !is_current { Err(ErrorCode::LeaderNotAvailable) } else { Ok((partition, log_start)) }
 }
 
 async fn find(cx: &Context<'_>, image: &Image, topic: &str, index: i32) -> Result<(Arc<Partition>, Uuid), ErrorCode> {

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use chronik_metadata::Image;
+use chronik_metadata::request::ChangeLogStart;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionKey};
@@ -56,6 +57,8 @@ pub(super) async fn confirm_leadership(broker: &Services) -> Leadership {
 
 /// Returns a partition's offsets if no other broker had succeeded this one as its leader when the request arrived, and
 /// otherwise `NOT_LEADER_OR_FOLLOWER`. `leadership` caches one confirmation for all partitions of the request.
+///
+/// The log start offset of a replicated partition is committed in the metadata log when this returns.
 pub(super) async fn confirmed_offsets(
     broker: &Services,
     partition: &Partition,
@@ -79,6 +82,18 @@ pub(super) async fn confirmed_offsets(
     }
     // The reconciler applies a new log start offset in a later stage than a leader change.
     let deleted_to = broker.controller.image().partition(topic_id, index).map_or(0, |state| state.log_start_offset);
+    if !is_only_replica && listed.offsets.log_start > deleted_to {
+        // This replica deleted records first, because its disk was full or it was the only one. A successor would
+        // still have them.
+        let (offset, leader_epoch) = (listed.offsets.log_start, Some(listed.offsets.leader_epoch));
+        let commit =
+            broker.controller.change_log_start(ChangeLogStart { topic_id, partition: index, offset, leader_epoch });
+        if !matches!(timeout(CONFIRMATION_TIMEOUT, commit).await, Ok(Ok(Ok(_)))) {
+            // The remaining partitions of the request fail without another wait.
+            *leadership = Some(Leadership { image: None, node_id: broker.settings.node_id() });
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+    }
     listed.offsets.log_start = listed.offsets.log_start.max(deleted_to);
     Ok(listed)
 }

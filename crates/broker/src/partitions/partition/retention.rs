@@ -87,7 +87,10 @@ impl Partition {
         // A truncation may have lowered the high watermark since `end` was read.
         let end = end.min(state.role.high_watermark());
         let retained = self.delete_expired_segments(&mut state, now_ms, end);
-        self.publish_log_start(&state);
+        // The segments that a failed log could not delete are readable again after a restart.
+        if !state.log.is_failed() {
+            self.publish_log_start(&state);
+        }
         match retained {
             Ok(retained) => Some(retained).filter(|retained| retained.removed_segments > 0),
             Err(e) => {

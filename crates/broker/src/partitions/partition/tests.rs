@@ -272,6 +272,16 @@ fn replica_on_a_full_disk_applies_retention_without_the_controller() {
 }
 
 #[test]
+fn failed_deletion_does_not_advance_the_log_start_offset() {
+    let Fixture { partition, disk, .. } = Fixture::with_three_segments();
+    partition.state.lock().has_other_replicas = false;
+    let path_contains = "00000000000000000000.log".to_owned();
+    disk.inject_fault(FaultRule { call: DiskCall::Entry, path_contains, after: 0, times: 1, failure: Failure::Eio });
+    partition.apply_retention(LogOptions::default().retention_ms + 1);
+    assert_eq!((partition.dir.has_failed(), partition.offsets().log_start), (true, 0));
+}
+
+#[test]
 fn switch_to_sync_mode_flushes_records_after_pending_fsync() {
     let fixture = Fixture::new("sync");
     let first = fixture.append(0).ack;

@@ -17,6 +17,7 @@ use crate::scenarios::member::Member;
 use crate::scenarios::three_nodes::{
     create_replicated_topic, run_cluster, run_cluster_with, until, until_fenced, wait_for,
 };
+use crate::scenarios::tombstones::reassign;
 
 const MAX_TIMESTAMP: i64 = -3;
 const LEADER_NOT_AVAILABLE: i16 = 5;
@@ -100,6 +101,30 @@ fn former_leader_does_not_list_its_offsets() {
             cut_off(&brokers, leader, [controller, follower]).await;
             until_only_isr_member(&brokers, follower).await;
             assert_eq!(list_offset(&brokers, leader, timestamp, 7).await, Err(NOT_LEADER_OR_FOLLOWER));
+        });
+    }
+}
+
+/// The leader deletes records on its own while it is the only replica, as it also does if its disk is full. The requests
+/// arrive before its periodic task proposes the new log start offset.
+#[test]
+fn leader_commits_its_log_start_offset_before_a_client_sees_it() {
+    for deletes_records in [false, true] {
+        run_cluster_with(&[("log.retention.check.interval.ms", "200")], async move |brokers, [leader, follower, _]| {
+            let committed_start = move |cluster: &mut Cluster| {
+                let image = cluster.controllers()()[leader].image();
+                image.topic("t").expect("the topic should exist").partitions()[0].log_start_offset
+            };
+            let mut client = create_replicated_topic(&brokers, &[leader]).await;
+            client.alter_config("t", "retention.bytes", "0").await;
+            wait_for(&brokers, "the record expires", async { while client.offset("t", EARLIEST).await == 0 {} }).await;
+            reassign(&brokers, &mut client, &[leader, follower]).await;
+            assert_eq!(brokers.with_cluster(committed_start).await, 0);
+            match deletes_records {
+                true => client.delete_records("t", 1).await,
+                false => assert_eq!(client.offset("t", EARLIEST).await, 1),
+            }
+            assert_eq!(brokers.with_cluster(committed_start).await, 1);
         });
     }
 }

@@ -65,7 +65,7 @@ async fn until_keys(brokers: &Brokers, nodes: &[usize], expected: &[&str]) {
     }
 }
 
-async fn reassign(brokers: &Brokers, client: &mut Client, replicas: &[usize]) {
+pub async fn reassign(brokers: &Brokers, client: &mut Client, replicas: &[usize]) {
     let ids = replicas.iter().map(|node| BrokerId(*node as i32 + 1)).collect();
     let partition = ReassignablePartition::default().with_replicas(Some(ids));
     let topic = ReassignableTopic::default().with_name(TopicName("t".into())).with_partitions(vec![partition]);
