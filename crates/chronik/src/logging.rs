@@ -44,6 +44,7 @@ const LOGGERS: &[&str] = &[
     "chronik_broker.handlers.cluster.find_coordinator",
     "chronik_broker.handlers.data.delete_records",
     "chronik_broker.handlers.data.fetch",
+    "chronik_broker.handlers.data.fetch_session",
     "chronik_broker.handlers.data.init_producer_id",
     "chronik_broker.handlers.data.list_offsets",
     "chronik_broker.http.server",

@@ -83,6 +83,11 @@ fn render_chronik_metrics(broker: &MonitoredBroker, snapshot: &Snapshot) -> Stri
         "Number of times that a Fetch request checked a partition for records",
         metrics.fetch_partition_checks.clone(),
     );
+    registry.register(
+        "fetch_session_evictions",
+        "Number of incremental fetch sessions evicted because the cache was full",
+        broker.fetch_sessions.evictions.clone(),
+    );
     registry.register_with_unit(
         "log_sync_duration",
         "Time taken to fsync a partition's log",

@@ -9,13 +9,15 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use chronik_env::random::Random;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::fetch_request::FetchRequest;
 use chronik_security::Principal;
 use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+use tracing::info;
 
 use crate::budget::Owner;
 
@@ -32,6 +34,8 @@ const FINAL_EPOCH: i32 = -1;
 /// Minimum idle time before a session can be evicted (`min.incremental.fetch.session.eviction.ms` in KIP-227). A
 /// follower can evict a consumer's session sooner.
 const MIN_EVICTION_MS: u64 = 120_000;
+/// Minimum time between two log messages about evicted sessions.
+const EVICTION_LOG_INTERVAL_MS: u64 = 60_000;
 /// Maximum number of partitions in one session.
 const MAX_PARTITIONS: usize = 100_000;
 /// Maximum number of partitions across all fetch sessions. At this limit they use about 230 MB, plus 170 MB if each
@@ -72,6 +76,10 @@ pub(crate) struct FetchSessions {
     budget: Arc<PartitionBudget>,
     max_sessions: usize,
     random: Random,
+    /// The number of sessions that were evicted to make space for a new one.
+    pub(crate) evictions: Counter,
+    /// The monotonic time in milliseconds from which the next eviction is logged.
+    next_log_ms: AtomicU64,
 }
 
 /// The number of partitions cached across all sessions, limited to [`MAX_TOTAL_PARTITIONS`].
@@ -172,7 +180,8 @@ impl Drop for OpenSession {
 
 impl FetchSessions {
     pub(crate) fn new(max_sessions: usize, random: Random) -> Self {
-        FetchSessions { by_id: Mutex::default(), budget: Arc::default(), max_sessions, random }
+        let (by_id, budget, evictions, next_log_ms) = Default::default();
+        FetchSessions { by_id, budget, max_sessions, random, evictions, next_log_ms }
     }
 
     /// Returns the number of cached sessions.
@@ -271,6 +280,8 @@ impl FetchSessions {
         if !self.reserve_or_evict(&mut by_id, new, is_privileged, now_ms, &mut evicted)
             && !self.reserve_from_largest_share(&mut by_id, new, &charged_to, &mut evicted)
         {
+            drop(by_id);
+            self.record_evictions(&evicted, now_ms);
             return 0;
         }
         targets.reservation = Some(reservation.clone());
@@ -291,7 +302,28 @@ impl FetchSessions {
             last_used_ms: now_ms,
         };
         by_id.insert(id, Arc::new(Mutex::new(session)));
+        drop(by_id);
+        self.record_evictions(&evicted, now_ms);
         id
+    }
+
+    /// Counts the `evicted` sessions, and logs the last one unless an eviction was logged recently.
+    fn record_evictions(&self, evicted: &[Arc<Mutex<CachedSession>>], now_ms: u64) {
+        let Some(last) = evicted.last() else { return };
+        self.evictions.inc_by(evicted.len() as u64);
+        let postpone = |next_ms| (now_ms >= next_ms).then_some(now_ms + EVICTION_LOG_INTERVAL_MS);
+        if self.next_log_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, postpone).is_ok() {
+            let session = last.lock();
+            info!(
+                owner = &*session.charged_to,
+                idle_ms = now_ms.saturating_sub(session.last_used_ms),
+                total_evictions = self.evictions.get(),
+                max_sessions = self.max_sessions,
+                max_partitions = MAX_TOTAL_PARTITIONS,
+                "evicted a fetch session because the cache is full; its client falls back to full fetches. If sessions \
+                 that are not idle are evicted often, raise max.incremental.fetch.session.cache.slots"
+            );
+        }
     }
 
     /// Reserves space in the cache for a new fetch session and its partitions, and returns whether that succeeded.

@@ -384,3 +384,16 @@ fn busy_sessions_cannot_keep_other_principals_out() {
     drop(parked);
     assert_eq!(sessions.cached_partitions(), MAX_TOTAL_PARTITIONS);
 }
+
+#[test]
+fn every_eviction_is_counted_and_logging_is_rate_limited() {
+    let sessions = FetchSessions::new(2, Random::from_seed(1));
+    let create = |now_ms| {
+        create_at(&sessions, &[0], now_ms);
+        (sessions.evictions.get(), sessions.next_log_ms.load(Ordering::Relaxed))
+    };
+    assert_eq!([0, 0, 1].map(create), [(0, 0); 3], "a session that is not cached is no eviction");
+    let [first, later] = [MIN_EVICTION_MS, 2 * MIN_EVICTION_MS];
+    let [first_end, later_end] = [first, later].map(|logged_ms| logged_ms + EVICTION_LOG_INTERVAL_MS);
+    assert_eq!([first, first + 1, later].map(create), [(1, first_end), (2, first_end), (3, later_end)]);
+}
