@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use chronik_security::oauth::ExpectedClaims;
 
 use crate::error::{ConfigError, ListenerError};
+use crate::host_port::HostPort;
 use crate::jaas::LoginModule;
-use crate::listener::HostPort;
 use crate::listener_settings::ListenerSettings;
 use crate::tls::Store;
 

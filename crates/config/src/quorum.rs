@@ -1,7 +1,8 @@
 //! Resolves the addresses of the metadata quorum's nodes from Kafka's `controller.quorum.*` settings.
 
 use crate::error::ConfigError;
-use crate::listener::{HostPort, Listener};
+use crate::host_port::HostPort;
+use crate::listener::Listener;
 use crate::settings::Settings;
 
 const VOTERS_KEY: &str = "controller.quorum.voters";

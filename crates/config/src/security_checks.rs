@@ -2,12 +2,12 @@
 //! when it is not.
 
 use crate::error::ConfigError;
-use crate::key::{Key, SupportStatus};
 use crate::layer::SettingLocation;
 use crate::listener::Listener;
 use crate::settings::{Setting, Settings};
 use crate::table;
 use crate::tls::ClientAuth;
+use crate::unsupported::{is_customized, is_non_empty, is_unsupported};
 use crate::value::Value;
 
 /// A predicate that returns whether a listener uses a particular setting.
@@ -27,25 +27,6 @@ const LISTENER_DEPENDENT_KEYS: [(&str, ListenerPredicate); 6] = [
     ("sasl.oauthbearer.jwks.endpoint.url", HAS_OAUTH),
     ("ssl.client.auth", HAS_TLS),
 ];
-
-/// Kafka classes whose behavior Chronik implements, relative to the package `org.apache.kafka.common.security`.
-const BUILT_IN_CLASSES: [&str; 6] = [
-    "oauthbearer.BrokerJwtValidator",
-    "oauthbearer.OAuthBearerValidatorCallbackHandler",
-    "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
-    "plain.internals.PlainServerCallbackHandler",
-    "scram.internals.ScramServerCallbackHandler",
-    "ssl.DefaultSslEngineFactory",
-];
-
-/// Environment variables from which some Kafka container images create SASL users. They are not broker settings.
-const IMAGE_USER_VARIABLES: [&str; 2] = ["KAFKA_CLIENT_PASSWORDS", "KAFKA_CLIENT_USERS"];
-
-/// Returns whether `variable` is one of the environment variables that define SASL users in some Kafka container
-/// images. Chronik does not support these variables.
-pub(crate) fn is_image_user_variable(variable: &str) -> bool {
-    IMAGE_USER_VARIABLES.contains(&variable)
-}
 
 /// Rejects security settings that Chronik does not implement or that no listener uses. The error lists all of them.
 pub(crate) fn reject_unsupported(settings: &Settings, listeners: &[Listener]) -> Result<(), ConfigError> {
@@ -116,26 +97,4 @@ pub(crate) fn find_incomplete(
 fn affected_listeners<'a>(key: &'a str, listeners: &'a [Listener]) -> impl Iterator<Item = &'a Listener> {
     let only = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.')).map(|(listener, _)| listener);
     listeners.iter().filter(move |listener| only.is_none_or(|only| listener.name.eq_ignore_ascii_case(only)))
-}
-
-/// Returns whether `value` enables a security feature that Chronik does not implement. Returns false for the default,
-/// an empty value and the classes in `BUILT_IN_CLASSES`.
-pub(crate) fn is_unsupported(key: &Key, value: &Value) -> bool {
-    let is_built_in = |class: &str| BUILT_IN_CLASSES.contains(&class);
-    key.status == SupportStatus::UnsupportedSecurity
-        && is_customized(key, value)
-        && !value.to_string().strip_prefix("org.apache.kafka.common.security.").is_some_and(is_built_in)
-}
-
-fn is_customized(key: &Key, value: &Value) -> bool {
-    is_non_empty(value) && key.default_value().as_ref() != Some(value)
-}
-
-fn is_non_empty(value: &Value) -> bool {
-    match value {
-        Value::Text(text) => !text.is_empty(),
-        Value::Password(password) => !password.reveal().trim().is_empty(),
-        Value::List(parts) => !parts.is_empty(),
-        _ => true,
-    }
 }

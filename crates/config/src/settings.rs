@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use crate::error::{ConfigError, DynamicConfigError, Warning};
 use crate::key::{Key, SupportStatus, UpdateMode};
 use crate::layer::{ConfigOrigin, EntryLocation, Layer, SettingLocation};
-use crate::security_checks;
 use crate::suggestion::closest_match;
 use crate::table;
+use crate::unsupported::{is_image_user_variable, is_unsupported};
 use crate::value::{HIDDEN, Value};
 
 /// A setting's value from one source.
@@ -253,7 +253,7 @@ pub fn validate_dynamic(key: &str, value: &str, for_all_brokers: bool) -> Result
         value: value.to_owned(),
         expected: error.0,
     })?;
-    if security_checks::is_unsupported(row, &parsed) {
+    if is_unsupported(row, &parsed) {
         return Err(DynamicConfigError::UnsupportedSecurity { key: key.to_owned() });
     }
     Ok(())
@@ -263,7 +263,7 @@ pub fn validate_dynamic(key: &str, value: &str, for_all_brokers: bool) -> Result
 /// resembles no setting, which only gets a warning. Clients and launch scripts use that prefix too, and a variable such
 /// as `KAFKA_BOOTSTRAP_SERVERS` must not prevent startup.
 fn check_unknown_key(name: &str, value: &str, at: SettingLocation) -> Result<Warning, ConfigError> {
-    if matches!(&at.location, EntryLocation::Variable(variable) if security_checks::is_image_user_variable(variable))
+    if matches!(&at.location, EntryLocation::Variable(variable) if is_image_user_variable(variable))
         && !value.trim().is_empty()
     {
         return Err(ConfigError::UnsupportedSecurity(vec![(name.to_owned(), at)]));
