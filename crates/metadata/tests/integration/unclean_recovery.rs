@@ -205,7 +205,7 @@ fn partition_that_is_created_below_the_minimum_isr_has_its_other_replicas_in_the
     }
 }
 
-/// Returns a cluster of three brokers in which `t-0` is in leader epoch 2, so that its logs can end in different epochs.
+/// Returns a cluster of three brokers in which `t-0` is in leader epoch 2, so that logs can end in different epochs.
 fn cluster_in_epoch_2() -> Controller {
     let mut controller = cluster(3);
     let partitions = vec![(controller.pending_image().topic("t").expect("the topic exists").id, 0)];

@@ -105,8 +105,8 @@ fn former_leader_does_not_list_its_offsets() {
     }
 }
 
-/// The leader deletes records on its own while it is the only replica, as it also does if its disk is full. The requests
-/// arrive before its periodic task proposes the new log start offset.
+/// The leader deletes records on its own while it is the only replica, as it also does if its disk is full. The
+/// requests arrive before its periodic task proposes the new log start offset.
 #[test]
 fn leader_commits_its_log_start_offset_before_a_client_sees_it() {
     for deletes_records in [false, true] {
