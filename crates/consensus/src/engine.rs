@@ -100,7 +100,7 @@ pub enum ProposalRejected {
 
 /// The number of log entries by which the commit offset on disk may lag behind the actual one. After a crash, the node
 /// learns from the leader that the remaining entries are committed.
-const MAX_PERSISTED_COMMIT_LAG: Offset = 1_000;
+const MAX_PERSISTED_COMMIT_LAG: i64 = 1_000;
 
 /// The Raft state machine of one quorum member. After giving it input, call [`Engine::effects`] to collect the
 /// resulting work.
@@ -396,7 +396,7 @@ impl Engine {
             let last_contact = self.last_contact.get(member).copied().unwrap_or(0).max(measured_since);
             let is_self = *member == self.options.id;
             let silent_ticks = if is_self { 0 } else { self.ticks - last_contact };
-            Progress { member: *member, log_end: raft_progress.matched as Offset, silent_ticks }
+            Progress { member: *member, log_end: Offset(raft_progress.matched as i64), silent_ticks }
         };
         let mut progress: Vec<_> = self.node.raft.prs().iter().map(to_progress).collect();
         progress.sort_unstable_by_key(|progress| progress.member);

@@ -22,6 +22,7 @@
 //!
 //! ```
 //! use chronik_consensus::{Engine, EngineOptions, RestoredState, Role, Vote};
+//! use chronik_protocol::types::{LeaderEpoch, Offset};
 //!
 //! let options = EngineOptions {
 //!     id: 1,
@@ -33,11 +34,11 @@
 //!     is_valid_snapshot: |_| true,
 //! };
 //! let state = RestoredState {
-//!     vote: Vote { epoch: -1, voted_for: None, commit_end: 0 },
-//!     applied: -1,
+//!     vote: Vote { epoch: LeaderEpoch::UNKNOWN, voted_for: None, commit_end: Offset(0) },
+//!     applied: Offset::UNKNOWN,
 //!     members: vec![(1, Role::Voter)],
-//!     log_start: 0,
-//!     prev_epoch: -1,
+//!     log_start: Offset(0),
+//!     prev_epoch: LeaderEpoch::UNKNOWN,
 //!     entries: Vec::new(),
 //! };
 //! let mut engine = Engine::new(options, state, 42);

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use chronik_protocol::types::Offset;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot as RaftSnapshot, SnapshotMetadata};
 use raft::{Error, GetEntriesContext, RaftState, Ready, Result, Storage, StorageError, util};
 
@@ -53,7 +54,7 @@ pub(crate) fn vote_of(hard_state: &HardState) -> Vote {
     Vote {
         epoch: epoch(hard_state.term),
         voted_for: Some(hard_state.vote).filter(|id| *id != raft::INVALID_ID),
-        commit_end: hard_state.commit as i64,
+        commit_end: Offset(hard_state.commit as i64),
     }
 }
 
@@ -108,7 +109,7 @@ impl Store {
             term: latest_term,
             // A vote is only valid for the epoch in which it was cast.
             vote: vote.voted_for.filter(|_| term(vote.epoch) == latest_term).unwrap_or(raft::INVALID_ID),
-            commit: (vote.commit_end as u64).max(index(applied)).max(implied_commit).min(last),
+            commit: (vote.commit_end.0 as u64).max(index(applied)).max(implied_commit).min(last),
             ..HardState::default()
         };
         let bytes = entries.iter().map(entry_size).sum();
@@ -227,6 +228,8 @@ impl Storage for Store {
 
 #[cfg(test)]
 mod tests {
+    use chronik_protocol::types::LeaderEpoch;
+
     use super::*;
 
     fn parse_change(value: &[u8]) -> Option<MemberChange> {
@@ -239,13 +242,20 @@ mod tests {
         let values: [&[u8]; 5] = [b"", b"change", b"", b"change", b""];
         let entries = (0..).zip(values).map(|(offset, value)| {
             let value = Bytes::copy_from_slice(value);
-            LogEntry { offset, epoch: 1, value }
+            LogEntry { offset: Offset(offset), epoch: LeaderEpoch(1), value }
         });
-        let vote = Vote { epoch: 1, voted_for: None, commit_end: 1 };
+        let vote = Vote { epoch: LeaderEpoch(1), voted_for: None, commit_end: Offset(1) };
         let members = (1..=3).map(|id| (id, Role::Voter)).collect();
         let entries = entries.collect();
-        let restored = RestoredState { vote, applied: 0, members, log_start: 0, prev_epoch: -1, entries };
+        let restored = RestoredState {
+            vote,
+            applied: Offset(0),
+            members,
+            log_start: Offset(0),
+            prev_epoch: LeaderEpoch::UNKNOWN,
+            entries,
+        };
         let state = Store::new(restored, parse_change).initial_state().expect("the in-memory store cannot fail");
-        assert_eq!(state.hard_state.commit, index(1));
+        assert_eq!(state.hard_state.commit, index(Offset(1)));
     }
 }

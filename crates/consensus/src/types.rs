@@ -115,17 +115,17 @@ pub struct OutgoingMessage {
 }
 
 pub(crate) fn term(epoch: LeaderEpoch) -> u64 {
-    (i64::from(epoch) + 1) as u64
+    (i64::from(epoch.0) + 1) as u64
 }
 
 pub(crate) fn epoch(term: u64) -> LeaderEpoch {
-    (term as i64 - 1) as LeaderEpoch
+    LeaderEpoch((term as i64 - 1) as i32)
 }
 
 pub(crate) fn index(offset: Offset) -> u64 {
-    (offset + 1) as u64
+    (offset.0 + 1) as u64
 }
 
 pub(crate) fn offset(index: u64) -> Offset {
-    index as Offset - 1
+    Offset(index as i64 - 1)
 }

@@ -95,7 +95,7 @@ impl ClockReports {
 
     /// Records a report and returns the time for its sender. `None` means that the sender should keep its estimate.
     pub fn exchange(&mut self, now_ms: u64, image: &Image, report: ClockReport) -> Option<ClusterTime> {
-        image.quorum().find(|member| member.node_id == report.node_id)?;
+        image.quorum().find(|member| member.node_id() == report.node_id)?;
         self.reports.insert(report.node_id, (report, now_ms));
         self.reports.retain(|_, (_, at_ms)| now_ms.saturating_sub(*at_ms) <= REPORT_LIFETIME_MS);
         if image.quorum().nth(1).is_none() {
@@ -121,7 +121,7 @@ impl ClockReports {
         if let Some((earliest_ms, latest_ms)) = range {
             return Some(ClusterTime::Disputed { earliest_ms, latest_ms });
         }
-        let is_only_voter = image.voters().all(|voter| voter.node_id == report.node_id);
+        let is_only_voter = image.voters().all(|voter| voter.node_id() == report.node_id);
         let has_waited = now_ms.saturating_sub(self.started_ms) >= ONLY_VOTER_WAIT_MS;
         (is_only_voter && has_waited && report.estimate.is_none()).then_some(ClusterTime::Alone)
     }
@@ -181,6 +181,8 @@ impl TimeEstimate {
 
 #[cfg(test)]
 mod tests {
+    use chronik_protocol::types::{LeaderEpoch, Offset};
+
     use super::ClusterTime::{Agreed, Alone, Disputed};
     use super::*;
     use crate::record::{QuorumMember, Record};
@@ -189,13 +191,13 @@ mod tests {
     const DAY: i64 = 86_400_000;
 
     /// Returns the image of a cluster whose nodes count from 1, with the voters first.
-    fn cluster(nodes: BrokerId, voters: BrokerId) -> Image {
-        let member = |node_id: BrokerId| {
+    fn cluster(nodes: i32, voters: i32) -> Image {
+        let member = |node_id: i32| {
             let role = if node_id <= voters { QuorumMember::VOTER } else { QuorumMember::OBSERVER };
             Record::QuorumMember(QuorumMember { member_id: node_id as u64, node_id, role, ..QuorumMember::default() })
         };
         let mut image = Image::default();
-        image.apply(0, 1, &(1..=nodes).map(member).collect::<Vec<_>>());
+        image.apply(Offset(0), LeaderEpoch(1), &(1..=nodes).map(member).collect::<Vec<_>>());
         image
     }
 
@@ -203,7 +205,7 @@ mod tests {
     fn respond(image: &Image, clocks: &[(i64, Option<ClusterTime>)]) -> Option<ClusterTime> {
         let (mut reports, mut response) = (ClockReports::new(0), None);
         for (node_id, &(local_ms, estimate)) in (1..).zip(clocks) {
-            response = reports.exchange(0, image, ClockReport { node_id, local_ms, estimate });
+            response = reports.exchange(0, image, ClockReport { node_id: BrokerId(node_id), local_ms, estimate });
         }
         response
     }
@@ -235,7 +237,7 @@ mod tests {
         let (image, mut reports) = (cluster(2, 1), ClockReports::new(0));
         let report = |node_id| ClockReport { node_id, local_ms: NOW, estimate: None };
         for (now_ms, node_id, expected) in [(0, 1, None), (10_000, 2, None), (20_000, 1, Some(Alone))] {
-            assert_eq!(reports.exchange(now_ms, &image, report(node_id)), expected, "at {now_ms} ms");
+            assert_eq!(reports.exchange(now_ms, &image, report(BrokerId(node_id))), expected, "at {now_ms} ms");
         }
     }
 

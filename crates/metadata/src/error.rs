@@ -5,7 +5,7 @@ mod membership;
 mod security;
 
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::types::InvalidTopicName;
+use chronik_protocol::types::{BrokerId, InvalidTopicName, LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 
 pub use self::membership::{
@@ -77,21 +77,21 @@ pub enum AssignmentError {
     #[serde(rename = "Gaps")]
     NotConsecutive {
         /// The first partition index that the manual replica assignment must contain.
-        first: i32,
+        first: PartitionId,
         /// The last partition index that the manual replica assignment must contain.
-        last: i32,
+        last: PartitionId,
     },
     /// The replica list of this partition is empty.
     #[error("the manual replica assignment for partition {0} is empty")]
-    NoReplicas(i32),
+    NoReplicas(PartitionId),
     /// A broker appears more than once in a replica list.
     #[error("the manual replica assignment for partition {partition} includes broker {broker} more than once")]
     #[serde(rename = "Twice")]
     DuplicateBroker {
         /// The partition index.
-        partition: i32,
+        partition: PartitionId,
         /// The ID of the repeated broker.
-        broker: i32,
+        broker: BrokerId,
     },
     /// A replica list includes a broker that is not registered.
     #[error(
@@ -99,9 +99,9 @@ pub enum AssignmentError {
     )]
     UnknownBroker {
         /// The partition index.
-        partition: i32,
+        partition: PartitionId,
         /// The unknown broker ID.
-        broker: i32,
+        broker: BrokerId,
     },
     /// A partition has a different number of replicas than the topic's first partition.
     #[error(
@@ -111,7 +111,7 @@ pub enum AssignmentError {
     #[serde(rename = "Uneven")]
     ReplicaCountMismatch {
         /// The partition index.
-        partition: i32,
+        partition: PartitionId,
         /// The number of replicas assigned to the partition.
         found: usize,
         /// The replication factor of the topic.
@@ -119,7 +119,7 @@ pub enum AssignmentError {
     },
     /// All brokers assigned to this partition are fenced.
     #[error("all brokers in the manual replica assignment for partition {0} are fenced; at least one must be online")]
-    AllFenced(i32),
+    AllFenced(PartitionId),
     /// The number of manual replica assignments differs from the number of new partitions.
     #[error("the request adds {partitions} partitions but specifies {assignments} replica assignments")]
     #[serde(rename = "Count")]
@@ -358,7 +358,7 @@ pub enum ReassignmentError {
     UnknownTopic(String),
     /// The topic has no partition with this index.
     #[error("the topic has no partition {0}")]
-    UnknownPartition(i32),
+    UnknownPartition(PartitionId),
     /// The target replica list is invalid.
     #[error(transparent)]
     Assignment(#[from] AssignmentError),
@@ -383,7 +383,7 @@ pub enum ReassignmentError {
          reassignment in progress is adding them, and no other broker has all committed records"
     )]
     #[serde(rename = "OnlyAdded")]
-    WouldLoseData(Vec<i32>),
+    WouldLoseData(Vec<BrokerId>),
     /// The request would exceed a cap on the size of the cluster metadata.
     #[error(transparent)]
     Limit(#[from] LimitError),
@@ -412,7 +412,7 @@ pub enum AlterPartitionError {
     #[error("broker {broker} is not registered with broker epoch {requested}")]
     StaleBrokerEpoch {
         /// The sender's broker ID.
-        broker: i32,
+        broker: BrokerId,
         /// The broker epoch in the request.
         #[serde(rename = "asked")]
         requested: i64,
@@ -422,15 +422,15 @@ pub enum AlterPartitionError {
     UnknownTopic(uuid::Uuid),
     /// The topic has no partition with this index.
     #[error("the topic has no partition {0}")]
-    UnknownPartition(i32),
+    UnknownPartition(PartitionId),
     /// The leader epoch does not match.
     #[error("the ISR change has leader epoch {requested}, but the current leader epoch is {current}")]
     LeaderEpoch {
         /// The current leader epoch.
-        current: i32,
+        current: LeaderEpoch,
         /// The leader epoch in the request.
         #[serde(rename = "asked")]
-        requested: i32,
+        requested: LeaderEpoch,
     },
     /// The partition epoch does not match.
     #[error("the ISR change has partition epoch {requested}, but the current partition epoch is {current}")]
@@ -453,7 +453,7 @@ pub enum AlterPartitionError {
         "broker {0} is not eligible for the ISR: it is fenced, is about to be fenced, or has re-registered since its \
          last fetch"
     )]
-    Ineligible(i32),
+    Ineligible(BrokerId),
     /// The change would exceed a cap on the size of the cluster metadata.
     #[error("{0}")]
     Limit(#[from] LimitError),
@@ -480,14 +480,14 @@ impl AlterPartitionError {
 pub enum AllocateProducerIdsError {
     /// No registered broker has this ID.
     #[error("broker {0} is not registered")]
-    UnknownBroker(i32),
+    UnknownBroker(BrokerId),
     /// The broker epoch does not match the current registration.
     #[error(
         "the producer ID request has broker epoch {requested}, but broker {broker} is registered with epoch {current}"
     )]
     StaleBrokerEpoch {
         /// The broker ID.
-        broker: i32,
+        broker: BrokerId,
         /// The epoch of the current registration.
         current: i64,
         /// The broker epoch in the request.
@@ -528,10 +528,10 @@ pub enum ChangeLogStartError {
     UnknownTopic(uuid::Uuid),
     /// The topic has no partition with this index.
     #[error("the topic has no partition {0}")]
-    UnknownPartition(i32),
+    UnknownPartition(PartitionId),
     /// The requested offset is negative.
     #[error("invalid log start offset {0}: it must not be negative")]
-    Offset(i64),
+    Offset(Offset),
     /// The leader epoch does not match.
     #[error(
         "cannot advance the partition's log start offset: the request has leader epoch {requested}, but the current \
@@ -539,10 +539,10 @@ pub enum ChangeLogStartError {
     )]
     LeaderEpoch {
         /// The current leader epoch.
-        current: i32,
+        current: LeaderEpoch,
         /// The leader epoch in the request.
         #[serde(rename = "asked")]
-        requested: i32,
+        requested: LeaderEpoch,
     },
     /// The request would exceed a cap on the size of the cluster metadata, such as the bytes of metadata records that
     /// one request may write.
@@ -616,13 +616,13 @@ pub enum FeatureUpdateError {
     #[error("Local controller {controller} does not support this feature.")]
     NotSupported {
         /// The node ID of the active controller.
-        controller: i32,
+        controller: BrokerId,
     },
     /// The requested feature level is outside the supported range.
     #[error("Local controller {controller} only supports versions {min}-{max}")]
     OutOfRange {
         /// The node ID of the active controller.
-        controller: i32,
+        controller: BrokerId,
         /// The lowest supported level of the feature.
         min: i16,
         /// The highest supported level of the feature.

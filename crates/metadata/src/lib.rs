@@ -16,16 +16,17 @@
 //! use chronik_metadata::controller::ControllerConfig;
 //! use chronik_metadata::request::Activate;
 //! use chronik_metadata::{Controller, Image, Request, Response};
+//! use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 //!
-//! let (seed, epoch, now_ms) = (42, 1, 0);
+//! let (seed, epoch, now_ms) = (42, LeaderEpoch(1), 0);
 //! let mut controller = Controller::new(seed, epoch, Image::default(), ControllerConfig::default());
-//! let activate = Activate { node_id: 1, cluster_id: "example".to_owned(), ..Activate::default() };
+//! let activate = Activate { node_id: BrokerId(1), cluster_id: "example".to_owned(), ..Activate::default() };
 //! let decision = controller.handle(now_ms, Request::Activate(activate));
 //! assert_eq!(decision.response, Response::Activate(Ok(())));
 //!
 //! // Any node that applies the same records reaches the same state.
 //! let mut image = Image::default();
-//! image.apply(0, epoch, &decision.records);
+//! image.apply(Offset(0), epoch, &decision.records);
 //! assert_eq!(image.cluster_id(), Some("example"));
 //! assert_eq!(image.hash(), controller.pending_image().hash());
 //! ```

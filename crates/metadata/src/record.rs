@@ -19,7 +19,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use chronik_protocol::id::{decode_id, encode_id};
-use chronik_protocol::types::TopicId;
+use chronik_protocol::types::{BrokerId, TopicId};
 use prost::Message;
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -125,6 +125,13 @@ pub struct BrokerList {
     pub ids: Vec<i32>,
 }
 
+impl BrokerList {
+    /// Creates a list of the given brokers, in the same order.
+    pub fn new(brokers: &[BrokerId]) -> Self {
+        BrokerList { ids: BrokerId::to_integers(brokers) }
+    }
+}
+
 /// The first record of a metadata log, which creates the cluster.
 #[derive(Clone, PartialEq, Eq, Message, Serialize)]
 pub struct ClusterCreated {
@@ -199,6 +206,11 @@ impl QuorumMember {
     pub const OBSERVER: i32 = 1;
     /// The role of a member that votes and counts toward the majority.
     pub const VOTER: i32 = 2;
+
+    /// Returns the member's `node.id`.
+    pub fn node_id(&self) -> BrokerId {
+        BrokerId(self.node_id)
+    }
 }
 
 /// The advertised address of one broker listener.

@@ -169,8 +169,8 @@ pub fn decode_header(bytes: &[u8]) -> Result<SnapshotHeader, SnapshotError> {
     }
     Ok(SnapshotHeader {
         feature_level: u32::from_be_bytes(field(header, 10)),
-        last_offset: i64::from_be_bytes(field(header, 14)),
-        epoch: i32::from_be_bytes(field(header, 22)),
+        last_offset: Offset::from_be_bytes(field(header, 14)),
+        epoch: LeaderEpoch::from_be_bytes(field(header, 22)),
         records: u64::from_be_bytes(field(header, 26)),
     })
 }

@@ -1,5 +1,7 @@
 //! The 61-byte header and the CRC of a v2 record batch (KIP-98). The header can be parsed without reading the records.
 
+use crate::types::{LeaderEpoch, Offset};
+
 /// The size of a v2 batch header in bytes, from the base offset through the record count.
 pub const HEADER_LEN: usize = 61;
 /// The number of bytes that the batch length field does not count: the base offset (8) and the length field itself (4).
@@ -26,11 +28,11 @@ pub enum Compression {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
     /// The offset that the records' offset deltas are relative to.
-    pub base_offset: i64,
+    pub base_offset: Offset,
     /// The number of bytes after this field. The size of the whole batch is `LOG_OVERHEAD + batch_length`.
     pub batch_length: i32,
     /// The epoch of the leader that appended the batch, or -1 if it is not set.
-    pub partition_leader_epoch: i32,
+    pub partition_leader_epoch: LeaderEpoch,
     /// The record format version, which is 2 in a valid batch.
     pub magic: i8,
     /// The CRC-32C of the bytes from the attributes to the end of the batch.
@@ -69,9 +71,9 @@ impl BatchHeader {
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let b: &[u8; HEADER_LEN] = bytes.get(..HEADER_LEN)?.try_into().ok()?;
         Some(BatchHeader {
-            base_offset: i64::from_be_bytes(bytes_at(b, 0)),
+            base_offset: Offset::from_be_bytes(bytes_at(b, 0)),
             batch_length: i32::from_be_bytes(bytes_at(b, 8)),
-            partition_leader_epoch: i32::from_be_bytes(bytes_at(b, 12)),
+            partition_leader_epoch: LeaderEpoch::from_be_bytes(bytes_at(b, 12)),
             magic: i8::from_be_bytes(bytes_at(b, 16)),
             crc: u32::from_be_bytes(bytes_at(b, 17)),
             attributes: i16::from_be_bytes(bytes_at(b, 21)),
@@ -112,12 +114,12 @@ impl BatchHeader {
     }
 
     /// Returns the last offset that the batch covers.
-    pub fn last_offset(&self) -> i64 {
+    pub fn last_offset(&self) -> Offset {
         self.base_offset.wrapping_add(i64::from(self.last_offset_delta))
     }
 
     /// Returns the offset that follows the batch.
-    pub fn next_offset(&self) -> i64 {
+    pub fn next_offset(&self) -> Offset {
         self.last_offset().wrapping_add(1)
     }
 

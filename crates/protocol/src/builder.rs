@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::batch::{self, BatchHeader, Compression, HEADER_LEN, LOG_OVERHEAD};
 use crate::compression;
+use crate::types::{LeaderEpoch, Offset};
 
 /// A borrowed record header: its key and its value, which is `None` for null.
 pub type HeaderRef<'a> = (&'a str, Option<&'a [u8]>);
@@ -45,9 +46,9 @@ impl BatchBuilder {
     /// Creates an empty builder with the default header values.
     pub fn new() -> Self {
         let header = BatchHeader {
-            base_offset: 0,
+            base_offset: Offset(0),
             batch_length: 0,
-            partition_leader_epoch: -1,
+            partition_leader_epoch: LeaderEpoch::UNKNOWN,
             magic: 2,
             crc: 0,
             attributes: 0,
@@ -63,13 +64,13 @@ impl BatchBuilder {
     }
 
     /// Sets the base offset.
-    pub fn base_offset(mut self, base_offset: i64) -> Self {
+    pub fn base_offset(mut self, base_offset: Offset) -> Self {
         self.header.base_offset = base_offset;
         self
     }
 
     /// Sets the partition leader epoch.
-    pub fn leader_epoch(mut self, partition_leader_epoch: i32) -> Self {
+    pub fn leader_epoch(mut self, partition_leader_epoch: LeaderEpoch) -> Self {
         self.header.partition_leader_epoch = partition_leader_epoch;
         self
     }

@@ -30,8 +30,8 @@ mod tests {
     fn tagged_field_has_pinned_bytes() {
         let mut data = PartitionData::default();
         assert_eq!(read(&data), None);
-        attach(&mut data, 258);
+        attach(&mut data, Offset(258));
         assert_eq!(data.unknown_tagged_fields[&0x4348], Bytes::from_static(&[0, 0, 0, 0, 0, 0, 1, 2]));
-        assert_eq!(read(&data), Some(258));
+        assert_eq!(read(&data), Some(Offset(258)));
     }
 }

@@ -9,6 +9,7 @@
 //! - [`frame`] is the broker's side of a connection, and [`request`] is the client's side.
 //! - [`batch::BatchHeader`], [`builder::BatchBuilder`] and [`records`] read and write record batches, and [`validate`]
 //!   checks produced batches.
+//! - [`types`] has the types for offsets, leader epochs, broker IDs, partition indexes and topic names.
 //! - [`error::ErrorCode`] lists Kafka's error codes.
 //! - [`peer`] is the framing of Chronik's internal node-to-node requests.
 //!

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use crate::batch::{BatchHeader, Compression};
 pub use crate::compression::Limits;
 use crate::compression::{self, DecompressError};
+use crate::types::Offset;
 use parse::Slice;
 pub use retain::{Candidate, candidates, retain};
 
@@ -49,7 +50,7 @@ pub struct RecordHeader {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// The absolute offset in the partition.
-    pub offset: i64,
+    pub offset: Offset,
     /// The timestamp in milliseconds since the Unix epoch, or -1 if there is none. For `LogAppendTime` it is the
     /// batch's append time.
     pub timestamp: i64,

@@ -26,9 +26,9 @@ impl ReplicaImage {
     /// returns the entry. They are stored in a Chronik-specific tagged field.
     pub fn attach_to(&self, state: ReplicaState) -> ReplicaState {
         let mut field = BytesMut::new();
-        field.put_i64(self.applied);
+        field.put_i64(self.applied.0);
         if let Some((offset, [high, low])) = self.image {
-            field.put_i64(offset);
+            field.put_i64(offset.0);
             field.put_u64(high);
             field.put_u64(low);
         }
@@ -39,8 +39,8 @@ impl ReplicaImage {
     /// Returns `None` if the field is absent, as in a response from Apache Kafka.
     pub fn from_state(state: &ReplicaState) -> Option<Self> {
         let mut field: Bytes = state.unknown_tagged_fields.get(&TAG)?.clone();
-        let applied = field.try_get_i64().ok()?;
-        let image = (field.len() >= 24).then(|| (field.get_i64(), [field.get_u64(), field.get_u64()]));
+        let applied = Offset(field.try_get_i64().ok()?);
+        let image = (field.len() >= 24).then(|| (Offset(field.get_i64()), [field.get_u64(), field.get_u64()]));
         Some(ReplicaImage { applied, image })
     }
 }
@@ -51,8 +51,8 @@ mod tests {
 
     #[test]
     fn tagged_field_round_trips() {
-        for image in [None, Some((7, [1, u64::MAX]))] {
-            let expected = ReplicaImage { applied: 9, image };
+        for image in [None, Some((Offset(7), [1, u64::MAX]))] {
+            let expected = ReplicaImage { applied: Offset(9), image };
             assert_eq!(ReplicaImage::from_state(&expected.attach_to(ReplicaState::default())), Some(expected));
         }
         assert_eq!(

@@ -1,22 +1,19 @@
 //! Basic Kafka types shared by all crates: offsets, epochs, IDs and topic names.
 
+mod integers;
+
 use std::borrow::Borrow;
 use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// The position of a record in a partition's log.
-pub type Offset = i64;
-/// A partition's leader epoch, which increases at every leader change. -1 means unknown.
-pub type LeaderEpoch = i32;
-/// A broker's `node.id`.
-pub type BrokerId = i32;
+pub use self::integers::{BrokerId, LeaderEpoch, Offset, PartitionId};
+
 /// Kafka's `DEBUGGING_CONSUMER_ID`. A Fetch with this replica ID reads from the replica that receives it, even if that
 /// replica is not the leader.
-pub const DEBUGGING_CONSUMER: BrokerId = -2;
-/// The zero-based index of a partition within its topic.
-pub type PartitionId = i32;
+pub const DEBUGGING_CONSUMER: BrokerId = BrokerId(-2);
+
 /// The unique ID of a topic (KIP-516). A topic that is deleted and recreated gets a new ID.
 pub type TopicId = uuid::Uuid;
 

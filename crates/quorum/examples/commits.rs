@@ -17,7 +17,7 @@ use chronik_metadata::request::{
     Activate, CommitOffsets, CreateTopics, JoinQuorum, NewOffset, NewTopic, RegisterBroker, TopicDefaults,
 };
 use chronik_metadata::{Request, Response};
-use chronik_protocol::types::TopicId;
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
 use chronik_quorum::log::raft::{OutgoingMessage, Peers};
 use chronik_quorum::{ControllerHandle, ControllerOptions, LocalOptions, OpenedLog, SubmitError};
 use chronik_storage::LastShutdown;
@@ -78,10 +78,14 @@ async fn start(env: &Env, dir: &Path) -> ControllerHandle {
     let member_id = opened.image().quorum().next().map(|member| member.member_id);
     let log = match member_id {
         Some(id) => opened.run(id, Vec::new(), Arc::new(NoPeers)).await.expect("cannot start Raft"),
-        None => opened.run_standalone(1, Arc::new(NoPeers)),
+        None => opened.run_standalone(BrokerId(1), Arc::new(NoPeers)),
     };
-    let activate =
-        Activate { node_id: 1, cluster_id: "c".to_owned(), incarnation_id: Uuid::from_u128(5), ..Activate::default() };
+    let activate = Activate {
+        node_id: BrokerId(1),
+        cluster_id: "c".to_owned(),
+        incarnation_id: Uuid::from_u128(5),
+        ..Activate::default()
+    };
     let started = chronik_quorum::start(env, log, activate, ControllerOptions::default(), None).await;
     started.expect("cannot start the controller")
 }
@@ -92,7 +96,8 @@ async fn restart_ms(env: &Env, dir: &Path, writer: Writer) -> f64 {
     if writer == Writer::Raft {
         // The first request to join only makes this node the single voter.
         let (node_id, directory_id, host) = (2, Uuid::from_u128(2), String::new());
-        let join = JoinQuorum { node_id, directory_id, host, port: 0, has_log: false, is_empty: true };
+        let join =
+            JoinQuorum { node_id: BrokerId(node_id), directory_id, host, port: 0, has_log: false, is_empty: true };
         wait(Some(controller.queue(Request::JoinQuorum(join)))).await;
     }
     controller.shutdown().await;
@@ -140,7 +145,7 @@ async fn measure(env: &Env, dir: &Path, in_flight: usize) -> (f64, f64) {
 /// Creates the topic and commits an initial offset for every group and partition.
 async fn prepare(controller: &ControllerHandle) -> TopicId {
     let broker = RegisterBroker {
-        broker_id: 1,
+        broker_id: BrokerId(1),
         incarnation_id: Uuid::from_u128(5),
         directory_id: Uuid::nil(),
         endpoints: vec![],
@@ -174,7 +179,12 @@ fn group_id(group: usize) -> String {
 }
 
 fn offset(partition: i32, offset: i64) -> NewOffset {
-    NewOffset { partition, offset, leader_epoch: 0, metadata: String::new() }
+    NewOffset {
+        partition: PartitionId(partition),
+        offset: Offset(offset),
+        leader_epoch: LeaderEpoch(0),
+        metadata: String::new(),
+    }
 }
 
 fn commit(topic_id: TopicId, number: usize) -> Request {

@@ -15,11 +15,12 @@
 //! A node without metadata joins the cluster that a peer belongs to, and waits if the peer does not respond:
 //!
 //! ```
+//! use chronik_protocol::types::BrokerId;
 //! use chronik_quorum::membership::{DiscoveryInfo, FormationAction, decide};
 //! use uuid::Uuid;
 //!
 //! let node = |id: u8, cluster_id: Option<&str>| DiscoveryInfo {
-//!     node_id: id.into(),
+//!     node_id: BrokerId(id.into()),
 //!     directory_id: Uuid::from_u128(id.into()),
 //!     incarnation_id: Uuid::from_u128(id.into()),
 //!     address: (format!("broker-{id}"), 9092),

@@ -76,9 +76,11 @@ impl QuorumView {
         let address = |voter: &QuorumMember| Some((voter.host.clone(), voter.port.try_into().ok()?));
         let min_log_end = |member: &QuorumMember| {
             // A broker is unfenced after its registration only if it has applied that registration.
-            let broker = image.broker(member.node_id);
+            let broker = image.broker(member.node_id());
             let unfenced = broker.filter(|broker| !broker.fenced && broker.state_change_offset > broker.epoch);
-            (member.directory_id.uuid(), unfenced.map_or(0, |broker| broker.epoch + 1).max(member.member_id as Offset))
+            // Both a broker epoch and a member ID are derived from the offset of an entry.
+            let log_end = unfenced.map_or(0, |broker| broker.epoch + 1).max(member.member_id as i64);
+            (member.directory_id.uuid(), Offset(log_end))
         };
         Some(QuorumView {
             epoch: image.epoch(),
@@ -163,7 +165,7 @@ pub fn detect_removal(
 pub fn min_log_end(own: &DiscoveryInfo, responses: &[(String, Option<DiscoveryInfo>)]) -> Offset {
     let views = responses_from_cluster(own.cluster_id.as_deref(), responses).filter_map(|info| info.quorum.as_ref());
     let ends = views.flat_map(|view| &view.min_log_ends).filter(|(directory_id, _)| *directory_id == own.directory_id);
-    ends.map(|(_, log_end)| *log_end).max().unwrap_or(0)
+    ends.map(|(_, log_end)| *log_end).max().unwrap_or(Offset(0))
 }
 
 /// Returns whether at least half of the voters in `image` are starting on copies of their logs, and a majority
@@ -351,7 +353,7 @@ mod tests {
     fn node(id: u8, cluster: Option<&str>, visible_nodes: &[u8]) -> DiscoveryInfo {
         let directory = |id: u8| Uuid::from_u128(id.into());
         DiscoveryInfo {
-            node_id: id.into(),
+            node_id: BrokerId(id.into()),
             directory_id: directory(id),
             incarnation_id: directory(id),
             address: (format!("h{id}"), 9092),
@@ -435,8 +437,12 @@ mod tests {
         let member =
             |member_id, role| Record::QuorumMember(QuorumMember { member_id, role, ..QuorumMember::default() });
         let mut image = Image::default();
-        image.apply(0, 1, &[Record::ClusterCreated(ClusterCreated { cluster_id: "c".to_owned(), created_ms: 0 })]);
-        image.apply(9, 4, &[member(1, 2), member(2, 2), member(3, 2)]);
+        image.apply(
+            Offset(0),
+            LeaderEpoch(1),
+            &[Record::ClusterCreated(ClusterCreated { cluster_id: "c".to_owned(), created_ms: 0 })],
+        );
+        image.apply(Offset(9), LeaderEpoch(4), &[member(1, 2), member(2, 2), member(3, 2)]);
         let removal_reported_by = |cluster, quorum| {
             let response = DiscoveryInfo { quorum, ..node(1, Some(cluster), &[]) };
             detect_removal(2, &image, &[("n0".to_owned(), None), ("n1".to_owned(), Some(response))])
@@ -446,14 +452,19 @@ mod tests {
         };
         // Both memberships exclude this node. The first results from a forced recovery after a lost majority, and the
         // second from a normal removal.
-        for later in [quorum(1_004, 8, &[11]), quorum(4, 10, &[1, 3])] {
+        for later in [quorum(LeaderEpoch(1_004), Offset(8), &[11]), quorum(LeaderEpoch(4), Offset(10), &[1, 3])] {
             let reason = removal_reported_by("c", later.clone()).expect("the member was removed");
             assert!(reason.contains("n1"), "{reason}");
             assert_eq!(removal_reported_by("d", later), None, "a view from another cluster must be ignored");
         }
         // A peer reports each of these quorum member lists, and none proves that this node was removed. The first two
         // are older than this node's list, and the third still includes this node. `None` comes from a standalone peer.
-        for view in [quorum(4, 8, &[1]), quorum(3, 12, &[1]), quorum(5, 12, &[1, 2]), None] {
+        for view in [
+            quorum(LeaderEpoch(4), Offset(8), &[1]),
+            quorum(LeaderEpoch(3), Offset(12), &[1]),
+            quorum(LeaderEpoch(5), Offset(12), &[1, 2]),
+            None,
+        ] {
             assert_eq!(removal_reported_by("c", view), None);
         }
     }
@@ -470,7 +481,7 @@ mod tests {
             })
         };
         let mut image = Image::default();
-        image.apply(10 * Offset::from(voters) - 1, 1, &(1..=voters).map(voter).collect::<Vec<_>>());
+        image.apply(Offset(10 * i64::from(voters) - 1), LeaderEpoch(1), &(1..=voters).map(voter).collect::<Vec<_>>());
         image
     }
 
@@ -485,7 +496,7 @@ mod tests {
             let broker =
                 RegisterBroker { broker_id: 1, broker_epoch: 50, fenced, state_change_offset, ..Default::default() };
             let mut image = image_with_voters(3);
-            image.apply(state_change_offset, 1, &[Record::RegisterBroker(broker)]);
+            image.apply(Offset(state_change_offset), LeaderEpoch(1), &[Record::RegisterBroker(broker)]);
             let response = DiscoveryInfo::decode(&running_with(&image).encode());
             min_log_end(&node(1, Some("c"), &[]), &[("n2".to_owned(), response)])
         };

@@ -172,7 +172,7 @@ mod tests {
         for (controller, epoch, leaders) in
             [(Some(1), 4, 1), (None, 4, 1), (Some(1), 4, 1), (None, 5, 1), (Some(1), 5, 2)]
         {
-            metrics.record_leader(controller, epoch);
+            metrics.record_leader(controller.map(BrokerId), LeaderEpoch(epoch));
             assert_eq!(metrics.new_leaders.load(Ordering::Relaxed), leaders);
             tokio::time::advance(Duration::from_millis(700)).await;
         }

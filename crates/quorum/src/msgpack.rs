@@ -300,6 +300,7 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
 mod tests {
     use std::collections::BTreeMap;
 
+    use chronik_protocol::types::BrokerId;
     use serde::Deserialize;
     use uuid::Uuid;
 
@@ -313,11 +314,17 @@ mod tests {
         Leaf,
         Parent(Box<Node>),
         Pair(i8, u64),
-        Fields { id: Uuid, ratio: f64, result: Result<(), String>, by_id: BTreeMap<i32, Option<bool>>, empty: Empty },
+        Fields {
+            id: Uuid,
+            ratio: f64,
+            result: Result<(), String>,
+            by_id: BTreeMap<BrokerId, Option<bool>>,
+            empty: Empty,
+        },
     }
 
     fn every_kind_of_value() -> Vec<Node> {
-        let by_id = BTreeMap::from([(i32::MIN, None), (300, Some(true))]);
+        let by_id = BTreeMap::from([(BrokerId::MIN, None), (BrokerId(300), Some(true))]);
         let fields = Node::Fields { id: Uuid::from_u128(7), ratio: 0.5, result: Ok(()), by_id, empty: Empty };
         vec![Node::Parent(Box::new(Node::Leaf)), Node::Pair(-100, u64::MAX), fields]
     }

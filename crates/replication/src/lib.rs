@@ -15,25 +15,27 @@
 //! The high watermark advances once every in-sync replica has flushed the records:
 //!
 //! ```
+//! use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 //! use chronik_replication::{Acks, Assignment, EpochEnd, FetchPosition, Leader, LogState, Registration, ReplicaFetch};
 //!
-//! let assignment =
-//!     Assignment { leader_epoch: 0, partition_epoch: 0, replicas: &[1, 2], replication_factor: 2, isr: &[1, 2] };
-//! let log = LogState { start: 0, end: 0, flushed: 0, last_epoch: -1 };
-//! let mut leader = Leader::new(1, &assignment, &log, 0, 2, 0);
+//! let (leader_epoch, start, end) = (LeaderEpoch(0), Offset(0), Offset(10));
+//! let replicas = &[BrokerId(1), BrokerId(2)];
+//! let assignment = Assignment { leader_epoch, partition_epoch: 0, replicas, replication_factor: 2, isr: replicas };
+//! let log = LogState { start, end: start, flushed: start, last_epoch: LeaderEpoch::UNKNOWN };
+//! let mut leader = Leader::new(BrokerId(1), &assignment, &log, start, 2, 0);
 //!
-//! leader.on_append(10);
-//! leader.on_flush(10);
-//! assert!(!leader.can_acknowledge(Acks::All, 10));
+//! leader.on_append(end);
+//! leader.on_flush(end);
+//! assert!(!leader.can_acknowledge(Acks::All, end));
 //!
 //! // By fetching from offset 10, broker 2 confirms that it has flushed all earlier records.
-//! let position = FetchPosition { leader_epoch: 0, offset: 10, last_fetched_epoch: 0, log_start: 0 };
-//! let fetch = ReplicaFetch { replica: 2, broker_epoch: 7, position };
+//! let position = FetchPosition { leader_epoch, offset: end, last_fetched_epoch: leader_epoch, log_start: start };
+//! let fetch = ReplicaFetch { replica: BrokerId(2), broker_epoch: 7, position };
 //! let registration = Registration { broker_epoch: 7, is_active: true };
-//! leader.on_fetch(&fetch, registration, 0, |epoch| EpochEnd { epoch, end_offset: 10 }, 0).unwrap();
+//! leader.on_fetch(&fetch, registration, start, |epoch| EpochEnd { epoch, end_offset: end }, 0).unwrap();
 //!
-//! assert_eq!(leader.high_watermark(), 10);
-//! assert!(leader.can_acknowledge(Acks::All, 10));
+//! assert_eq!(leader.high_watermark(), end);
+//! assert!(leader.can_acknowledge(Acks::All, end));
 //! ```
 
 mod follower;

@@ -36,12 +36,12 @@ mod tests {
     fn replica_in_consumer_rack_is_preferred() {
         let candidate = |id, rack, log_end| ReadCandidate { id, rack, log_end };
         let followers = [
-            candidate(2, Some("b"), 5),
-            candidate(3, Some("b"), 9),
-            candidate(4, Some("b"), 9),
-            candidate(5, None, 99),
+            candidate(BrokerId(2), Some("b"), Offset(5)),
+            candidate(BrokerId(3), Some("b"), Offset(9)),
+            candidate(BrokerId(4), Some("b"), Offset(9)),
+            candidate(BrokerId(5), None, Offset(99)),
         ];
-        let leader = candidate(1, Some("a"), 10);
+        let leader = candidate(BrokerId(1), Some("a"), Offset(10));
         assert_eq!(select_read_replica("a", leader, followers), 1);
         assert_eq!(
             select_read_replica("b", leader, followers),
@@ -50,7 +50,7 @@ mod tests {
         );
         assert_eq!(select_read_replica("c", leader, followers), 1);
         assert_eq!(
-            select_read_replica("b", candidate(1, Some("b"), 10), followers),
+            select_read_replica("b", candidate(BrokerId(1), Some("b"), Offset(10)), followers),
             1,
             "the leader is preferred within its own rack"
         );

@@ -2,8 +2,6 @@
 
 use chronik_protocol::types::{BrokerId, Offset};
 
-/// The sentinel used as the flushed offset of a follower that has not fetched in this leader epoch.
-const UNKNOWN_OFFSET: Offset = -1;
 /// The sentinel used as the last caught-up time of a follower that has never caught up. It is earlier than any real
 /// time.
 const NEVER_CAUGHT_UP: i64 = i64::MIN;
@@ -39,8 +37,8 @@ impl Replica {
         Replica {
             id,
             broker_epoch: -1,
-            flushed: UNKNOWN_OFFSET,
-            log_start: 0,
+            flushed: Offset::UNKNOWN,
+            log_start: Offset(0),
             in_sync,
             proposed: false,
             eligible: false,

@@ -12,7 +12,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use chronik_env::fs::{Disk, read_file, replace_file};
-use chronik_protocol::types::TopicName;
+use chronik_protocol::types::{Offset, PartitionId, TopicName};
 
 /// File name of the recovery point checkpoint. All records below a partition's recovery point were durable when the
 /// file was written.
@@ -31,7 +31,7 @@ const MAX_FILE_BYTES: u64 = 512 << 20;
 const CHECKSUM_LINE_BYTES: usize = "# crc32c 00000000\n".len();
 
 /// Checkpointed offsets, keyed by topic name and partition index.
-pub type Offsets = BTreeMap<(String, i32), i64>;
+pub type Offsets = BTreeMap<(String, PartitionId), Offset>;
 
 /// An error reading a checkpoint file.
 #[derive(Debug, thiserror::Error)]
@@ -73,7 +73,7 @@ pub fn read_offsets(disk: &dyn Disk, path: &Path) -> Result<Offsets, CheckpointE
     read(disk, path, 0, |fields| {
         let [topic, partition, offset] = fields else { return false };
         let (Ok(topic), Some(partition), Some(offset)) =
-            (TopicName::new(topic), parse_number(partition), parse_number(offset))
+            (TopicName::new(topic), parse_number(partition).map(PartitionId), parse_number(offset).map(Offset))
         else {
             return false;
         };

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use chronik_env::fs::{File, is_resource_exhausted};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::records::{self, Candidate, RecordsError};
+use chronik_protocol::types::Offset;
 
 use self::offset_map::OffsetMap;
 use self::output::SegmentWriter;
@@ -48,7 +49,7 @@ pub struct CompactionOptions {
     /// `delete.retention.ms`: how long a tombstone is retained after it is first compacted.
     pub delete_retention_ms: i64,
     /// The offset from which expired tombstones are retained. Those at or above the first dirty offset always are.
-    pub removal_offset: i64,
+    pub removal_offset: Offset,
     /// Whether to look for expired tombstones even if the log has too few dirty records for a compaction.
     pub checks_tombstones: bool,
     /// `log.cleaner.dedupe.buffer.size`: the memory limit for the offset map, in bytes. If the map fills up, compaction
@@ -90,7 +91,7 @@ pub enum CompactionError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactionResult {
     /// The offset at which the next compaction starts. The log is compacted below this offset.
-    pub first_dirty_offset: i64,
+    pub first_dirty_offset: Offset,
     /// The total size of the processed segments before compaction, in bytes.
     pub bytes_before: u64,
     /// The total size of the processed segments after compaction, in bytes.
@@ -101,7 +102,7 @@ pub struct CompactionResult {
 }
 
 /// A closed segment and the exclusive upper bound of its offsets.
-type ClosedSegment = (Arc<Segment>, i64);
+type ClosedSegment = (Arc<Segment>, Offset);
 
 /// A planned compaction of one log, created by [`Log::plan_compaction`].
 pub struct Compaction {
@@ -111,10 +112,10 @@ pub struct Compaction {
     generation: u32,
     /// The segments that may be rewritten, starting with the first segment of the log.
     segments: Vec<ClosedSegment>,
-    first_dirty_offset: i64,
+    first_dirty_offset: Offset,
     /// The last offset of each known producer. A batch that ends at one of these offsets is retained even if it becomes
     /// empty, to preserve the producer's sequence number.
-    producer_last_offsets: BTreeSet<i64>,
+    producer_last_offsets: BTreeSet<Offset>,
     segment_limit: u64,
     options: CompactionOptions,
     now_ms: i64,
@@ -141,8 +142,8 @@ impl Log {
     /// be read.
     pub fn plan_compaction(
         &self,
-        first_dirty_offset: i64,
-        high_watermark: i64,
+        first_dirty_offset: Offset,
+        high_watermark: Offset,
         options: CompactionOptions,
         now_ms: i64,
     ) -> Result<Option<Compaction>, ChangeError> {
@@ -156,7 +157,7 @@ impl Log {
             shared: self.shared.clone(),
             generation: self.shared.generation(),
             segments: closed_below(&self.shared, high_watermark.min(self.durable_snapshot_offset())),
-            first_dirty_offset: 0,
+            first_dirty_offset: Offset(0),
             producer_last_offsets: self.producers.last_offsets().collect(),
             segment_limit: self.options.segment_limit(),
             options,
@@ -198,15 +199,15 @@ impl Log {
 
     /// Returns the offset of the latest producer snapshot on disk, or 0 if there is none. Recovery treats the log below
     /// this offset as durable, so it will not mistake a compaction gap there for a torn tail.
-    fn durable_snapshot_offset(&self) -> i64 {
+    fn durable_snapshot_offset(&self) -> Offset {
         let dir = &self.shared.dir;
-        let written = |offset: &&i64| !self.unsynced.is_pending(&dir.join(names::snapshot(**offset)));
-        self.snapshots.iter().rev().find(written).copied().unwrap_or(0)
+        let written = |offset: &&Offset| !self.unsynced.is_pending(&dir.join(names::snapshot(**offset)));
+        self.snapshots.iter().rev().find(written).copied().unwrap_or(Offset(0))
     }
 }
 
 /// Returns the closed segments whose offsets are all below `offset`.
-fn closed_below(shared: &Shared, offset: i64) -> Vec<ClosedSegment> {
+fn closed_below(shared: &Shared, offset: Offset) -> Vec<ClosedSegment> {
     let all = shared.segments.load();
     let uppers = all.iter().skip(1).map(|next| next.base_offset);
     all.iter().cloned().zip(uppers).take_while(|(_, upper)| *upper <= offset).collect()
@@ -219,7 +220,7 @@ fn total_bytes(segments: &[ClosedSegment]) -> u64 {
 impl Compaction {
     /// Sets the first dirty offset, excludes segments newer than `min.compaction.lag.ms`, and returns whether
     /// compaction is due.
-    fn select_segments(&mut self, first_dirty_offset: i64) -> io::Result<bool> {
+    fn select_segments(&mut self, first_dirty_offset: Offset) -> io::Result<bool> {
         let (Some((first, _)), Some((_, end))) = (self.segments.first(), self.segments.last()) else {
             return Ok(false);
         };
@@ -341,7 +342,7 @@ impl Compaction {
         &self,
         offset_map: &mut OffsetMap,
         should_continue: &dyn Fn() -> bool,
-    ) -> Result<i64, CompactionError> {
+    ) -> Result<Offset, CompactionError> {
         let mut end = self.first_dirty_offset;
         for (segment, upper) in &self.segments[self.first_dirty_index()..] {
             let flow = self.each_batch(segment, *upper, should_continue, |header, batch| {
@@ -375,7 +376,7 @@ impl Compaction {
             let mut bytes = 0;
             let fits = |(segment, upper): &&ClosedSegment| {
                 bytes += segment.size();
-                bytes <= limit && upper - base_offset <= i64::from(i32::MAX)
+                bytes <= limit && *upper - base_offset <= i64::from(i32::MAX)
             };
             let count = rest.iter().take_while(fits).count().max(1);
             let (group, after) = rest.split_at(count);
@@ -461,7 +462,7 @@ impl Compaction {
     fn each_batch(
         &self,
         segment: &Arc<Segment>,
-        upper: i64,
+        upper: Offset,
         should_continue: &dyn Fn() -> bool,
         visit: impl FnMut(&BatchHeader, &[u8]) -> Result<ControlFlow<()>, BatchError>,
     ) -> Result<ControlFlow<()>, CompactionError> {
@@ -473,12 +474,12 @@ impl Compaction {
     fn scan_batches(
         &self,
         segment: &Arc<Segment>,
-        upper: i64,
+        upper: Offset,
         should_continue: &dyn Fn() -> bool,
         mut visit: impl FnMut(&BatchHeader, &[u8]) -> Result<ControlFlow<()>, BatchError>,
     ) -> Result<ControlFlow<()>, CompactionError> {
         let file = segment.file(&self.shared)?;
-        let mut scan = Scan::new(file, segment.size(), segment.base_offset, upper, 0, &[]);
+        let mut scan = Scan::new(file, segment.size(), segment.base_offset, upper, Offset(0), &[]);
         loop {
             if !should_continue() || self.shared.is_abandoned() {
                 return Err(CompactionError::Aborted);
@@ -503,7 +504,7 @@ impl Compaction {
     }
 
     /// Deletes the unused `.cleaned` file for `base_offset`.
-    fn discard(&self, base_offset: i64) {
+    fn discard(&self, base_offset: Offset) {
         let disk = self.shared.files.disk();
         // If the deletion fails, the file is deleted when the log is next opened.
         _ = self.shared.unless_abandoned(|| remove_if_exists(disk, &cleaned_path(&self.shared, base_offset)));
@@ -516,7 +517,7 @@ fn belongs_to_transaction(header: &BatchHeader) -> bool {
     header.is_transactional() || header.is_control()
 }
 
-pub(crate) fn cleaned_path(shared: &Shared, base_offset: i64) -> PathBuf {
+pub(crate) fn cleaned_path(shared: &Shared, base_offset: Offset) -> PathBuf {
     shared.dir.join(names::log(base_offset) + names::CLEANED)
 }
 
@@ -540,7 +541,7 @@ enum BatchError {
 struct CompactionState {
     offset_map: OffsetMap,
     /// The exclusive end offset of the range covered by the offset map. Later records are retained.
-    end: i64,
+    end: Offset,
     /// The offset below which expired tombstones are removed.
-    removal_end: i64,
+    removal_end: Offset,
 }

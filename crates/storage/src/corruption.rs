@@ -10,6 +10,7 @@ use std::io;
 use std::path::Path;
 
 use chronik_env::fs::{Disk, read_file, replace_file};
+use chronik_protocol::types::Offset;
 
 use crate::error::OpenError;
 use crate::names;
@@ -26,16 +27,16 @@ const MAX_FILE_BYTES: u64 = 64 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CorruptRange {
     /// The base offset of the segment.
-    pub segment: i64,
+    pub segment: Offset,
     /// The position of the first corrupt byte in the segment file. Equal to `to_position` if the bytes are missing; see
     /// [`CorruptRange::is_missing`].
     pub from_position: u64,
     /// The exclusive end position of the corrupt bytes.
     pub to_position: u64,
     /// The first unreadable offset. Equal to `to_offset` if the range is only garbage between two consecutive batches.
-    pub from_offset: i64,
+    pub from_offset: Offset,
     /// The exclusive end of the unreadable offsets.
-    pub to_offset: i64,
+    pub to_offset: Offset,
 }
 
 impl CorruptRange {
@@ -121,10 +122,10 @@ fn crc_of(bytes: &[u8]) -> u32 {
 fn decode(entry: &[u8]) -> CorruptRange {
     let number = |i: usize| i64::from_be_bytes(std::array::from_fn(|k| entry[8 * i + k]));
     CorruptRange {
-        segment: number(0),
+        segment: Offset(number(0)),
         from_position: number(1) as u64,
         to_position: number(2) as u64,
-        from_offset: number(3),
-        to_offset: number(4),
+        from_offset: Offset(number(3)),
+        to_offset: Offset(number(4)),
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use chronik_env::fs::{File, OpenMode};
 use chronik_protocol::batch::BatchHeader;
+use chronik_protocol::types::{LeaderEpoch, Offset};
 use tracing::warn;
 
 use crate::epochs::{EpochCache, EpochEntry};
@@ -28,21 +29,23 @@ struct CorruptEpoch {
     file: Arc<dyn File>,
     position: u64,
     header: BatchHeader,
-    epoch: i32,
+    epoch: LeaderEpoch,
 }
 
 impl Shared {
     /// Repairs the leader epoch of the batch that starts at `offset` in an open log, if it is provably corrupt. Returns
     /// whether the batch was repaired.
-    pub fn repair_epoch(&self, offset: i64) -> io::Result<bool> {
+    pub fn repair_epoch(&self, offset: Offset) -> io::Result<bool> {
         let (segments, corrupt_ranges) = (self.segments.load_full(), self.corrupt_ranges.load());
         let first = segments.partition_point(|segment| segment.base_offset < offset).saturating_sub(1);
         let scans = segments[first..]
             .iter()
             .map(|segment| scan_from(self, segment, (offset - 1).max(segment.base_offset), &corrupt_ranges));
         let epochs = self.epochs.load();
-        let known_to = if self.are_epochs_verified { epochs.latest() } else { i32::MIN };
-        let Some(corrupt) = find_corrupt_epoch(scans, offset, &epochs, known_to, i32::MAX)? else { return Ok(false) };
+        let known_to = if self.are_epochs_verified { epochs.latest() } else { LeaderEpoch::MIN };
+        let Some(corrupt) = find_corrupt_epoch(scans, offset, &epochs, known_to, LeaderEpoch::MAX)? else {
+            return Ok(false);
+        };
         let _truncation_guard = self.truncation_lock.lock();
         if !Arc::ptr_eq(&segments, &self.segments.load()) || self.is_abandoned() {
             return Ok(false);
@@ -61,13 +64,13 @@ impl Recoverer<'_> {
             |entry: &&EpochEntry| entry.epoch > checkpointed.latest() && entry.epoch <= self.options.max_leader_epoch;
         walked.entries().iter().filter(is_new).for_each(|entry| extended.insert(*entry));
         let known_to = match self.last_shutdown {
-            _ if !self.are_epochs_verified => i32::MIN,
+            _ if !self.are_epochs_verified => LeaderEpoch::MIN,
             // Closing a log writes all of its epochs to the checkpoint.
-            LastShutdown::Clean if self.options.replica.is_some() => i32::MAX,
+            LastShutdown::Clean if self.options.replica.is_some() => LeaderEpoch::MAX,
             _ => checkpointed.latest(),
         };
         Ok(self.repair_first_mismatch(checkpointed, walked, known_to)?
-            || self.repair_first_mismatch(&extended, walked, i32::MIN)?)
+            || self.repair_first_mismatch(&extended, walked, LeaderEpoch::MIN)?)
     }
 
     /// Tries to repair the leader epoch of the first batch for which the checkpoint file (`checkpointed`) and the
@@ -76,15 +79,22 @@ impl Recoverer<'_> {
         &self,
         checkpointed: &EpochCache,
         walked: &EpochCache,
-        known_to: i32,
+        known_to: LeaderEpoch,
     ) -> Result<bool, OpenError> {
         let starts = checkpointed.entries().iter().chain(walked.entries()).map(|entry| entry.start_offset);
-        let differs = |offset: &i64| checkpointed.at(*offset).is_some_and(|epoch| walked.at(*offset) != Some(epoch));
+        let differs = |offset: &Offset| checkpointed.at(*offset).is_some_and(|epoch| walked.at(*offset) != Some(epoch));
         let Some(offset) = starts.filter(differs).min() else { return Ok(false) };
         let scans = self.listing.segments[self.listing.floor(offset - 1)..].iter().map(|segment_file| {
             let file =
                 self.disk().open(&self.shared.dir.join(names::log(segment_file.base_offset)), OpenMode::ReadWrite)?;
-            Ok(Scan::new(file, segment_file.len, segment_file.base_offset, i64::MAX, offset - 1, &self.corrupt_ranges))
+            Ok(Scan::new(
+                file,
+                segment_file.len,
+                segment_file.base_offset,
+                Offset::MAX,
+                offset - 1,
+                &self.corrupt_ranges,
+            ))
         });
         let found = find_corrupt_epoch(scans, offset, checkpointed, known_to, self.options.max_leader_epoch);
         let done = found.and_then(|found| found.map(|corrupt| corrupt.repair(self.shared)).transpose());
@@ -96,10 +106,10 @@ impl Recoverer<'_> {
 /// segments, starting before that batch. `epochs` is known to contain all of the log's epochs up to `known_to`.
 fn find_corrupt_epoch(
     scans: impl Iterator<Item = io::Result<Scan>>,
-    offset: i64,
+    offset: Offset,
     epochs: &EpochCache,
-    known_to: i32,
-    max_epoch: i32,
+    known_to: LeaderEpoch,
+    max_epoch: LeaderEpoch,
 ) -> io::Result<Option<CorruptEpoch>> {
     let Some(epoch) = epochs.at(offset) else { return Ok(None) };
     let (mut before, mut suspect, mut after) = (None, None, None);
@@ -122,7 +132,7 @@ fn find_corrupt_epoch(
     }
     let bound =
         |neighbor: Option<BatchHeader>, fallback| neighbor.map_or(fallback, |header| header.partition_leader_epoch);
-    let possible = bound(before, -1)..=bound(after, max_epoch);
+    let possible = bound(before, LeaderEpoch::UNKNOWN)..=bound(after, max_epoch);
     let is_confirmed =
         possible.contains(&epoch) && before.iter().chain(&after).all(|neighbor| epochs.matches_batch(neighbor));
     let is_impossible =
@@ -131,7 +141,7 @@ fn find_corrupt_epoch(
     // hide log divergence. That batch is therefore repaired only if its epoch differs from the expected one by a single
     // bit.
     let is_certain =
-        |header: &BatchHeader| after.is_some() || (header.partition_leader_epoch ^ epoch).count_ones() == 1;
+        |header: &BatchHeader| after.is_some() || (header.partition_leader_epoch.0 ^ epoch.0).count_ones() == 1;
     let is_disproved =
         |header: &BatchHeader| header.partition_leader_epoch <= known_to && !epochs.matches_batch(header);
     let is_corrupt = |header: &BatchHeader| is_disproved(header) || is_impossible(header) && is_certain(header);
@@ -145,7 +155,7 @@ impl CorruptEpoch {
         let CorruptEpoch { file, position, header, epoch } = self;
         file.write_all_at(&[&epoch.to_be_bytes()], position + LEADER_EPOCH_POSITION)?;
         let (offset, found) = (header.base_offset, header.partition_leader_epoch);
-        warn!(dir = %shared.dir.display(), offset, found, epoch, "repaired a corrupt leader epoch in a record batch header");
+        warn!(dir = %shared.dir.display(), %offset, %found, %epoch, "repaired a corrupt leader epoch in a record batch header");
         Ok(())
     }
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use chronik_env::fs::Disk;
 use chronik_protocol::batch::BatchHeader;
-use chronik_protocol::types::TopicId;
+use chronik_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 use crate::checkpoint::{self, CheckpointError, parse_number};
 
@@ -18,9 +18,9 @@ pub(crate) const FILE_NAME: &str = "leader-epoch-checkpoint";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEntry {
     /// The leader epoch.
-    pub epoch: i32,
+    pub epoch: LeaderEpoch,
     /// The offset of the first record in the epoch.
-    pub start_offset: i64,
+    pub start_offset: Offset,
 }
 
 /// The leader epochs of one log. Both epochs and start offsets are strictly increasing.
@@ -40,7 +40,9 @@ impl EpochCache {
         let mut cache = EpochCache::default();
         let has_checksum = checkpoint::read(disk, &dir.join(FILE_NAME), checksum_seed(topic_id), |fields| {
             let [epoch, start_offset] = fields else { return false };
-            let (Some(epoch), Some(start_offset)) = (parse_number(epoch), parse_number(start_offset)) else {
+            let (Some(epoch), Some(start_offset)) =
+                (parse_number(epoch).map(LeaderEpoch), parse_number(start_offset).map(Offset))
+            else {
                 return false;
             };
             let increases =
@@ -66,12 +68,12 @@ impl EpochCache {
     }
 
     /// Returns the latest leader epoch, or -1 if the cache is empty.
-    pub fn latest(&self) -> i32 {
-        self.entries.last().map_or(-1, |entry| entry.epoch)
+    pub fn latest(&self) -> LeaderEpoch {
+        self.entries.last().map_or(LeaderEpoch::UNKNOWN, |entry| entry.epoch)
     }
 
     /// Adds an entry if `epoch` is newer than the latest epoch. Returns whether an entry was added.
-    pub(crate) fn assign(&mut self, epoch: i32, offset: i64) -> bool {
+    pub(crate) fn assign(&mut self, epoch: LeaderEpoch, offset: Offset) -> bool {
         if epoch <= self.latest() {
             return false;
         }
@@ -93,7 +95,7 @@ impl EpochCache {
     }
 
     /// Returns the leader epoch of the record at `offset`, or `None` if `offset` precedes all entries.
-    pub fn at(&self, offset: i64) -> Option<i32> {
+    pub fn at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let containing = self.entries.partition_point(|entry| entry.start_offset <= offset).checked_sub(1)?;
         Some(self.entries[containing].epoch)
     }
@@ -106,7 +108,7 @@ impl EpochCache {
     }
 
     /// Removes the epochs that start at or after `offset`. Returns whether any were removed.
-    pub(crate) fn truncate_end(&mut self, offset: i64) -> bool {
+    pub(crate) fn truncate_end(&mut self, offset: Offset) -> bool {
         let keep = self.entries.partition_point(|entry| entry.start_offset < offset);
         let changes = keep < self.entries.len();
         self.entries.truncate(keep);
@@ -115,7 +117,7 @@ impl EpochCache {
 
     /// Removes the epochs that end at or before `offset`, and moves the start of the epoch containing `offset` up to
     /// it. Returns whether the cache changed.
-    pub(crate) fn truncate_start(&mut self, offset: i64) -> bool {
+    pub(crate) fn truncate_start(&mut self, offset: Offset) -> bool {
         let Some(containing) = self.entries.partition_point(|entry| entry.start_offset <= offset).checked_sub(1) else {
             return false;
         };
@@ -133,10 +135,15 @@ impl EpochCache {
     /// `current` is the current leader epoch, which may have no batches yet. Returns `(-1, -1)` if `requested_epoch` is
     /// negative or newer than all known epochs. If it is older than all known epochs, returns `requested_epoch` and the
     /// first known start offset.
-    pub fn end_offset_for(&self, requested_epoch: i32, current: i32, log_end_offset: i64) -> (i32, i64) {
+    pub fn end_offset_for(
+        &self,
+        requested_epoch: LeaderEpoch,
+        current: LeaderEpoch,
+        log_end_offset: Offset,
+    ) -> (LeaderEpoch, Offset) {
         let newest = self.latest().max(current);
         if requested_epoch < 0 || requested_epoch > newest {
-            return (-1, -1);
+            return (LeaderEpoch::UNKNOWN, Offset::UNKNOWN);
         }
         if requested_epoch == newest {
             return (requested_epoch, log_end_offset);

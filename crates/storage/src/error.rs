@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use chronik_protocol::types::TopicId;
+use chronik_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 /// An error opening a log.
 #[derive(Debug, thiserror::Error)]
@@ -66,17 +66,17 @@ pub enum AppendError {
     #[error("batch leader epoch {epoch} is older than the latest epoch in the log ({latest})")]
     StaleLeaderEpoch {
         /// The leader epoch of the batch.
-        epoch: i32,
+        epoch: LeaderEpoch,
         /// The latest leader epoch that precedes the batch.
-        latest: i32,
+        latest: LeaderEpoch,
     },
     /// A batch fetched from the leader overlaps the log or the previous fetched batch.
     #[error("fetched batch with base offset {base_offset} overlaps earlier records; expected offset {end} or higher")]
     Overlap {
         /// The base offset of the batch.
-        base_offset: i64,
+        base_offset: Offset,
         /// The offset after the preceding batch.
-        end: i64,
+        end: Offset,
     },
     /// The data fetched from the leader ends in the middle of a batch.
     #[error("incomplete record batch at byte {position} of the data fetched from the leader")]
@@ -115,9 +115,9 @@ pub enum ChangeError {
     #[error("cannot truncate to offset {offset}, which is below the log start offset {log_start_offset}")]
     BelowLogStart {
         /// The requested truncation offset.
-        offset: i64,
+        offset: Offset,
         /// The current log start offset.
-        log_start_offset: i64,
+        log_start_offset: Offset,
     },
     /// An earlier write or fsync failed, so the log rejects all changes.
     #[error("the log is offline after an earlier write or fsync failure")]
@@ -134,11 +134,11 @@ pub enum ReadError {
     #[error("offset {offset} is out of range [{log_start_offset}, {log_end_offset}]")]
     OutOfRange {
         /// The requested offset.
-        offset: i64,
+        offset: Offset,
         /// The log start offset at the time of the read.
-        log_start_offset: i64,
+        log_start_offset: Offset,
         /// The log end offset at the time of the read.
-        log_end_offset: i64,
+        log_end_offset: Offset,
     },
     /// The batch containing the offset is corrupt or missing. Later offsets may still be readable.
     #[error("segment {} is corrupt at byte {position}", file.display())]

@@ -1,6 +1,7 @@
 //! Follower appends: batches fetched from the leader, which already have offsets and leader epochs.
 
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN, crc_of};
+use chronik_protocol::types::{LeaderEpoch, Offset};
 
 use crate::error::AppendError;
 use crate::listing::Listing;
@@ -32,8 +33,8 @@ impl Log {
 /// `end` and leader epoch `latest`.
 pub(crate) fn check_batches(
     batches: &[u8],
-    mut end: i64,
-    mut latest: i32,
+    mut end: Offset,
+    mut latest: LeaderEpoch,
 ) -> Result<Vec<(BatchHeader, &[u8])>, AppendError> {
     let mut checked = Vec::new();
     let mut position = 0;

@@ -6,6 +6,7 @@
 //! same code.
 
 use chronik_protocol::batch::BatchHeader;
+use chronik_protocol::types::Offset;
 
 const OFFSET_ENTRY_LEN: usize = 8;
 const TIME_ENTRY_LEN: usize = 12;
@@ -26,7 +27,7 @@ struct TimeEntry {
 /// The offset index and time index of a segment, with the state needed to extend them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Indexes {
-    base_offset: i64,
+    base_offset: Offset,
     /// The offset index. Offsets and positions are strictly increasing.
     offsets: Vec<OffsetEntry>,
     /// The time index. Timestamps are strictly increasing and offsets are non-decreasing.
@@ -34,13 +35,13 @@ pub(crate) struct Indexes {
     /// The maximum timestamp of any batch in milliseconds, or -1 if there is none.
     max_timestamp: i64,
     /// The last offset of the first batch that has `max_timestamp`.
-    max_timestamp_offset: i64,
+    max_timestamp_offset: Offset,
     /// The number of log bytes since the start of the last indexed batch.
     bytes_since_entry: u64,
 }
 
 impl Indexes {
-    pub fn new(base_offset: i64) -> Self {
+    pub fn new(base_offset: Offset) -> Self {
         Indexes {
             base_offset,
             offsets: Vec::new(),
@@ -80,7 +81,7 @@ impl Indexes {
         }
     }
 
-    fn relative(&self, offset: i64) -> u32 {
+    fn relative(&self, offset: Offset) -> u32 {
         (offset - self.base_offset) as u32
     }
 
@@ -96,12 +97,12 @@ impl Indexes {
         self.max_timestamp
     }
 
-    pub fn max_timestamp_offset(&self) -> i64 {
+    pub fn max_timestamp_offset(&self) -> Offset {
         self.max_timestamp_offset
     }
 
     /// Returns the position and last offset of the last indexed batch that ends at or before `offset`.
-    pub fn floor(&self, offset: i64) -> Option<(u64, i64)> {
+    pub fn floor(&self, offset: Offset) -> Option<(u64, Offset)> {
         let entry = self
             .offsets
             .partition_point(|entry| self.base_offset + i64::from(entry.relative) <= offset)
@@ -112,7 +113,7 @@ impl Indexes {
 
     /// Returns the offset at which to start searching for `timestamp`. All batches before the one containing that
     /// offset have earlier timestamps.
-    pub fn floor_time(&self, timestamp: i64) -> i64 {
+    pub fn floor_time(&self, timestamp: i64) -> Offset {
         let after = self.times.partition_point(|entry| entry.timestamp <= timestamp);
         after.checked_sub(1).map_or(self.base_offset, |at| self.base_offset + i64::from(self.times[at].relative))
     }
@@ -144,7 +145,13 @@ impl Indexes {
 
     /// Decodes the index files of a segment of `log_size` bytes. `max` is the segment's maximum timestamp and its
     /// offset. Returns `None` if the files fail the sanity checks.
-    pub fn decode(base_offset: i64, offsets: &[u8], times: &[u8], log_size: u64, max: (i64, i64)) -> Option<Self> {
+    pub fn decode(
+        base_offset: Offset,
+        offsets: &[u8],
+        times: &[u8],
+        log_size: u64,
+        max: (i64, Offset),
+    ) -> Option<Self> {
         let offsets: Vec<_> = entries::<OFFSET_ENTRY_LEN>(offsets)?
             .map(|entry| OffsetEntry { relative: be32(entry, 0), position: be32(entry, 4) })
             .collect();
@@ -175,7 +182,7 @@ impl Indexes {
     }
 
     /// Decodes one `.index` entry into the position and last offset of its batch.
-    pub fn decode_entry(base_offset: i64, entry: [u8; OFFSET_ENTRY_LEN]) -> (u64, i64) {
+    pub fn decode_entry(base_offset: Offset, entry: [u8; OFFSET_ENTRY_LEN]) -> (u64, Offset) {
         (u64::from(be32(&entry, 4)), base_offset.saturating_add(i64::from(be32(&entry, 0))))
     }
 }

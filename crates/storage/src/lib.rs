@@ -26,7 +26,7 @@
 //! use chronik_env::sim_disk::SimDisk;
 //! use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 //! use chronik_protocol::builder::BatchBuilder;
-//! use chronik_protocol::types::TopicId;
+//! use chronik_protocol::types::{LeaderEpoch, Offset, TopicId};
 //! use chronik_storage::{CheckpointedOffsets, FileCache, LastShutdown, Log, LogOptions};
 //!
 //! let now_ms = 1_700_000_000_000;
@@ -43,19 +43,19 @@
 //!     now_ms,
 //! )?;
 //!
-//! let mut builder = BatchBuilder::new().base_offset(0).leader_epoch(0);
+//! let mut builder = BatchBuilder::new().base_offset(Offset(0)).leader_epoch(LeaderEpoch(0));
 //! builder.push(now_ms, None, Some(b"hello"), &[]);
 //! let batch = builder.build().expect("batch should fit");
 //! let header = BatchHeader::parse(&batch).expect("batch should have a header");
 //! log.append(&header, &batch[HEADER_LEN..], now_ms)?;
-//! assert_eq!((log.log_end_offset(), log.synced_offset()), (1, 0));
+//! assert_eq!((log.log_end_offset(), log.synced_offset()), (Offset(1), Offset(0)));
 //!
 //! let ticket = log.sync_ticket().expect("log should have unflushed writes");
 //! ticket.run()?;
 //! log.complete_sync(&ticket);
 //! assert_eq!(log.synced_offset(), 1);
 //!
-//! assert_eq!(log.reader().read(0, 1024, true, log.synced_offset())?, batch);
+//! assert_eq!(log.reader().read(Offset(0), 1024, true, log.synced_offset())?, batch);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 

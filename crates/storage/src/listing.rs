@@ -3,6 +3,8 @@
 use std::io;
 use std::path::Path;
 
+use chronik_protocol::types::Offset;
+
 use crate::corruption::{self, CorruptRange};
 use crate::error::OpenError;
 use crate::names;
@@ -14,7 +16,7 @@ use crate::sync::remove_if_exists;
 /// A segment's log file, as found in the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentFile {
-    pub base_offset: i64,
+    pub base_offset: Offset,
     /// The file size in bytes.
     pub len: u64,
 }
@@ -26,24 +28,24 @@ const TEMP_SUFFIXES: [&str; 4] = [names::DELETED, names::CLEANED, names::SWAP, "
 #[derive(Default)]
 pub(crate) struct Listing {
     pub segments: Vec<SegmentFile>,
-    pub snapshots: Vec<i64>,
+    pub snapshots: Vec<Offset>,
     /// The base offsets that have an `.index` file.
-    pub offset_indexes: Vec<i64>,
+    pub offset_indexes: Vec<Offset>,
     /// The base offsets that have a `.timeindex` file.
-    pub time_indexes: Vec<i64>,
+    pub time_indexes: Vec<Offset>,
     /// The base offsets that have an index file but no `.log` file. These segments were lost, because a normal deletion
     /// removes the indexes first.
     ///
     /// Their index files are kept as evidence until the loss is recorded in the `damaged-ranges` file. Segments lost
     /// from the start of the log need no such evidence, because the log start offset reveals the loss.
-    pub lost: Vec<i64>,
+    pub lost: Vec<Offset>,
     /// Whether the directory has a `damaged-ranges` file, which lists the corrupt or missing parts of the log.
     pub has_corrupt_ranges: bool,
 }
 
 impl Listing {
     /// The largest valid offset. No real log reaches it, and sums of smaller offsets cannot overflow.
-    pub const MAX_OFFSET: i64 = 1 << 60;
+    pub const MAX_OFFSET: Offset = Offset(1 << 60);
     /// The maximum size of a producer snapshot file in bytes.
     pub const MAX_SNAPSHOT_BYTES: u64 = 1 << 30;
 
@@ -83,7 +85,7 @@ impl Listing {
         for swap in swaps {
             replace::resume(shared, &mut listing.segments, swap).map_err(OpenError::io(&shared.dir))?;
         }
-        let mut orphans = |bases: &mut Vec<i64>, name: fn(i64) -> String, leftovers: &mut Vec<String>| {
+        let mut orphans = |bases: &mut Vec<Offset>, name: fn(Offset) -> String, leftovers: &mut Vec<String>| {
             bases.retain(|&base| {
                 let has_log_file = listing.segments.iter().any(|file| file.base_offset == base);
                 if !has_log_file {
@@ -107,7 +109,7 @@ impl Listing {
     }
 
     /// Returns the index of the last segment that starts at or before `offset`, or 0 if there is none.
-    pub fn floor(&self, offset: i64) -> usize {
+    pub fn floor(&self, offset: Offset) -> usize {
         self.segments.partition_point(|file| file.base_offset <= offset).saturating_sub(1)
     }
 

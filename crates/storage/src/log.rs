@@ -7,7 +7,7 @@ use std::sync::Arc;
 use chronik_env::block::BlockPool;
 use chronik_env::fs::{Disk, OpenMode, is_resource_exhausted};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
-use chronik_protocol::types::TopicId;
+use chronik_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 use crate::corruption::CorruptRange;
 use crate::epochs::{self, EpochCache};
@@ -59,14 +59,14 @@ pub struct Log {
     pub(crate) changed: bool,
     /// Whether there has been no append since the last [`Log::trim_memory`].
     idle: bool,
-    pub(crate) synced_offset: i64,
-    leader_epoch: i32,
+    pub(crate) synced_offset: Offset,
+    leader_epoch: LeaderEpoch,
     pub(crate) epochs: EpochCache,
     /// Whether the active segment contains a leader epoch that is not yet in the leader epoch checkpoint.
     has_new_epoch: bool,
     pub(crate) producers: ProducerStates,
     /// The offsets of the producer snapshots that are on disk or scheduled to be written, in ascending order.
-    pub(crate) snapshots: Vec<i64>,
+    pub(crate) snapshots: Vec<Offset>,
     pub(crate) unsynced: PendingWrites,
 }
 
@@ -131,7 +131,7 @@ impl Log {
             changed: last_shutdown == LastShutdown::Unclean || recovery != RecoveryReport::default(),
             idle: true,
             synced_offset: opened.end,
-            leader_epoch: -1,
+            leader_epoch: LeaderEpoch::UNKNOWN,
             epochs: opened.epochs,
             has_new_epoch: false,
             producers: opened.producers,
@@ -154,17 +154,17 @@ impl Log {
     }
 
     /// Returns the log start offset, which is the first readable offset.
-    pub fn log_start_offset(&self) -> i64 {
+    pub fn log_start_offset(&self) -> Offset {
         self.shared.log_start()
     }
 
     /// Returns the log end offset, which is the offset of the next record to be appended.
-    pub fn log_end_offset(&self) -> i64 {
+    pub fn log_end_offset(&self) -> Offset {
         self.shared.end()
     }
 
     /// Returns the offset below which all records are durable.
-    pub fn synced_offset(&self) -> i64 {
+    pub fn synced_offset(&self) -> Offset {
         self.synced_offset
     }
 
@@ -202,8 +202,8 @@ impl Log {
     }
 
     /// Returns the leader epoch of the record at `offset`, or -1 if it is unknown.
-    pub fn epoch_at(&self, offset: i64) -> i32 {
-        self.epochs.at(offset).unwrap_or(-1)
+    pub fn epoch_at(&self, offset: Offset) -> LeaderEpoch {
+        self.epochs.at(offset).unwrap_or(LeaderEpoch::UNKNOWN)
     }
 
     /// Returns the state of the idempotent producers that have written to this log.
@@ -436,7 +436,7 @@ impl Log {
         self.write_sealed(segment.base_offset, segment.size(), &indexes)
     }
 
-    pub(crate) fn write_sealed(&mut self, base_offset: i64, log_size: u64, indexes: &Indexes) -> io::Result<()> {
+    pub(crate) fn write_sealed(&mut self, base_offset: Offset, log_size: u64, indexes: &Indexes) -> io::Result<()> {
         let (offsets, times) = (indexes.encode_offsets(), indexes.encode_times());
         let summary = Summary::new(indexes, log_size, &offsets, &times);
         self.shared.with_summaries(|all| all.insert(base_offset, summary))?;
@@ -456,7 +456,7 @@ impl Log {
 
     /// Creates a new active segment at or above the log end offset. The call can be retried if the disk is full or the
     /// open file limit is reached.
-    pub(crate) fn create_segment(&mut self, base_offset: i64, now_ms: i64) -> io::Result<Arc<Segment>> {
+    pub(crate) fn create_segment(&mut self, base_offset: Offset, now_ms: i64) -> io::Result<Arc<Segment>> {
         if let Some(last) = self.last_segment().filter(|last| last.base_offset == base_offset) {
             // The last segment already starts at this offset, so it is reopened for appends. This happens if it was
             // closed to roll across an offset gap, but creating the next segment failed.
@@ -503,7 +503,7 @@ impl Log {
     /// Crash recovery could mistake the gap for lost writes and truncate the log there. To prevent that, this also
     /// schedules a producer snapshot at `offset`: recovery treats everything below a snapshot's offset as flushed. The
     /// snapshot must be durable before the new segment's first batch is written.
-    fn roll_across_gap(&mut self, offset: i64, now_ms: i64) -> io::Result<Arc<Segment>> {
+    fn roll_across_gap(&mut self, offset: Offset, now_ms: i64) -> io::Result<Arc<Segment>> {
         let segment = self.create_segment(offset, now_ms)?;
         self.shared.set_end(offset);
         self.snapshot_producers();
@@ -608,7 +608,7 @@ impl Log {
     ///
     /// The caller must persist it in [`crate::checkpoint::LOG_START`]. [`Log::apply_retention`] later deletes the
     /// segments that are entirely below it.
-    pub fn advance_log_start(&mut self, offset: i64) {
+    pub fn advance_log_start(&mut self, offset: Offset) {
         let offset = offset.min(self.shared.end());
         if offset <= self.shared.log_start() {
             return;
@@ -624,12 +624,12 @@ impl Log {
 
     /// Returns the largest leader epoch that is at most `epoch` and its end offset, or `(-1, -1)` if the epoch is
     /// unknown (KIP-320).
-    pub fn end_offset_for_epoch(&self, epoch: i32) -> (i32, i64) {
+    pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
         self.epochs.end_offset_for(epoch, self.leader_epoch, self.shared.end())
     }
 
     /// Returns the latest leader epoch of any batch, or -1 if there is none.
-    pub fn latest_epoch(&self) -> i32 {
+    pub fn latest_epoch(&self) -> LeaderEpoch {
         self.epochs.latest()
     }
 
@@ -640,7 +640,7 @@ impl Log {
 
     /// Sets the current leader epoch, unless it is older than the previous one. The epoch enters the leader epoch cache
     /// with its first batch.
-    pub fn assign_epoch(&mut self, epoch: i32) {
+    pub fn assign_epoch(&mut self, epoch: LeaderEpoch) {
         self.leader_epoch = self.leader_epoch.max(epoch);
     }
 
@@ -660,7 +660,7 @@ impl Log {
     }
 
     /// Registers the latest producer snapshot, and schedules obsolete snapshots for deletion by the next flush.
-    pub(crate) fn register_snapshot(&mut self, offset: i64) {
+    pub(crate) fn register_snapshot(&mut self, offset: Offset) {
         self.snapshots.retain(|&existing| existing != offset);
         self.snapshots.push(offset);
         while self.snapshots.len() > RETAINED_SNAPSHOTS {
@@ -698,6 +698,6 @@ impl Log {
 }
 
 /// Returns whether a batch's last offset is too large to be indexed as a 32-bit offset relative to `base_offset`.
-fn offset_overflows(header: &BatchHeader, base_offset: i64) -> bool {
+fn offset_overflows(header: &BatchHeader, base_offset: Offset) -> bool {
     header.last_offset() - base_offset > i64::from(i32::MAX)
 }

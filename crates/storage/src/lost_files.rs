@@ -11,7 +11,7 @@
 
 use std::io;
 
-use chronik_protocol::types::TopicId;
+use chronik_protocol::types::{Offset, TopicId};
 
 use crate::corruption::CorruptRange;
 use crate::error::OpenError;
@@ -29,20 +29,20 @@ use crate::summary::{self, Summaries};
 pub(crate) fn prepare_replica(
     shared: &Shared,
     topic_id: TopicId,
-    metadata_start: i64,
+    metadata_start: Offset,
     checkpointed: &mut CheckpointedOffsets,
     listing: &mut Option<Listing>,
 ) -> io::Result<()> {
     // The checkpoint can show that this node deleted its first segments deliberately, for example while the partition
     // had one replica. It never hides records that are on disk.
     let first = listing.as_ref().and_then(|listing| listing.segments.first()).map(|first| first.base_offset);
-    let start = metadata_start.max(checkpointed.log_start_offset.min(first.unwrap_or(0)));
+    let start = metadata_start.max(checkpointed.log_start_offset.min(first.unwrap_or(Offset(0))));
     checkpointed.log_start_offset = start;
     if first.is_some() || (listing.is_none() && checkpointed.recovery_point <= start) {
         return Ok(());
     }
     let snapshot = listing.as_ref().and_then(|listing| listing.snapshots.last().copied());
-    checkpointed.recovery_point = checkpointed.recovery_point.max(snapshot.unwrap_or(0));
+    checkpointed.recovery_point = checkpointed.recovery_point.max(snapshot.unwrap_or(Offset(0)));
     let disk = shared.files.disk();
     if listing.is_none() {
         disk.create_dir(&shared.dir)?;
@@ -105,7 +105,7 @@ impl Recoverer<'_> {
         let segment_file = self.listing.segments[at];
         let (segment, to_offset) = (segment_file.base_offset, self.listing.segments[at + 1].base_offset);
         let (file, path) = self.open(segment_file)?;
-        let mut scan = Scan::new(file, segment_file.len, segment, to_offset, i64::MAX, &self.corrupt_ranges);
+        let mut scan = Scan::new(file, segment_file.len, segment, to_offset, Offset::MAX, &self.corrupt_ranges);
         let position = loop {
             match scan.next().map_err(OpenError::io(&path))? {
                 ScanItem::Batch { .. } => {}

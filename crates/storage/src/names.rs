@@ -1,5 +1,7 @@
 //! The names of the files in a partition directory.
 
+use chronik_protocol::types::Offset;
+
 /// The suffix that Kafka gives to files that are scheduled for deletion.
 pub(crate) const DELETED: &str = ".deleted";
 
@@ -13,30 +15,30 @@ pub(crate) const SWAP: &str = ".swap";
 /// such a file exists, all other segments in the directory are obsolete.
 pub(crate) const BEGIN: &str = ".begin";
 
-pub(crate) fn log(base_offset: i64) -> String {
+pub(crate) fn log(base_offset: Offset) -> String {
     format!("{base_offset:020}.log")
 }
 
-pub(crate) fn offset_index(base_offset: i64) -> String {
+pub(crate) fn offset_index(base_offset: Offset) -> String {
     format!("{base_offset:020}.index")
 }
 
-pub(crate) fn time_index(base_offset: i64) -> String {
+pub(crate) fn time_index(base_offset: Offset) -> String {
     format!("{base_offset:020}.timeindex")
 }
 
 /// Returns the names of a segment's offset index and time index files. [`crate::summary`] stores their lengths and
 /// checksums.
-pub(crate) fn indexes(base_offset: i64) -> [String; 2] {
+pub(crate) fn indexes(base_offset: Offset) -> [String; 2] {
     [offset_index(base_offset), time_index(base_offset)]
 }
 
-pub(crate) fn snapshot(offset: i64) -> String {
+pub(crate) fn snapshot(offset: Offset) -> String {
     format!("{offset:020}.snapshot")
 }
 
 /// Parses the offset from a file name that consists of 20 digits followed by `suffix`.
-pub(crate) fn parse_offset(name: &str, suffix: &str) -> Option<i64> {
+pub(crate) fn parse_offset(name: &str, suffix: &str) -> Option<Offset> {
     let digits = name.strip_suffix(suffix)?;
     if digits.len() != 20 || !digits.bytes().all(|b| b.is_ascii_digit()) {
         return None;

@@ -1,5 +1,7 @@
 //! The inputs for opening a log: its configuration, its checkpointed offsets and the kind of the last shutdown.
 
+use chronik_protocol::types::{LeaderEpoch, Offset};
+
 /// The configuration of one partition's log, derived from the topic and broker configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogOptions {
@@ -26,7 +28,7 @@ pub struct LogOptions {
     pub producer_id_expiration_ms: i64,
     /// The partition's latest leader epoch at the time the log is opened. Recovery uses it to distinguish a corrupt
     /// epoch in the last batch from the start of a new epoch.
-    pub max_leader_epoch: i32,
+    pub max_leader_epoch: LeaderEpoch,
     /// The state of the partition at the time the log is opened, or `None` if this log is its only copy.
     ///
     /// Recovery is stricter with a log that another replica can restore. It records every lost or truncated segment as
@@ -38,7 +40,7 @@ pub struct LogOptions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaOptions {
     /// The log start offset in the cluster metadata. The log is expected to have all records from this offset on.
-    pub log_start_offset: i64,
+    pub log_start_offset: Offset,
     /// Whether `cleanup.policy` includes `compact`, in which case an offset gap is no evidence of lost records.
     pub is_compacted: bool,
 }
@@ -57,7 +59,7 @@ impl Default for LogOptions {
             retention_bytes: -1,
             delete: true,
             producer_id_expiration_ms: 24 * 3600 * 1000,
-            max_leader_epoch: i32::MAX,
+            max_leader_epoch: LeaderEpoch::MAX,
             replica: None,
         }
     }
@@ -81,10 +83,10 @@ impl LogOptions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CheckpointedOffsets {
     /// The offset from `log-start-offset-checkpoint`.
-    pub log_start_offset: i64,
+    pub log_start_offset: Offset,
     /// The offset from `recovery-point-offset-checkpoint`. All records below it were durable when the checkpoint was
     /// written.
-    pub recovery_point: i64,
+    pub recovery_point: Offset,
 }
 
 /// Whether a partition's log was closed cleanly before it is opened again.

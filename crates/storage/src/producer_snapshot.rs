@@ -12,6 +12,8 @@
 //! A snapshot is written only after the log below its offset is durable, so recovery treats its existence as proof of
 //! durability.
 
+use chronik_protocol::types::Offset;
+
 use crate::producers::{ProducerState, ProducerStates, SequencedBatch};
 
 const VERSION: i16 = 1;
@@ -25,8 +27,12 @@ pub(crate) fn encode(producers: &ProducerStates) -> Vec<u8> {
     let mut out = vec![0; HEAD_LEN];
     let mut count: u32 = 0;
     for (producer_id, state) in producers.iter() {
-        let no_batch =
-            SequencedBatch { last_sequence: -1, last_offset: -1, offset_delta: 0, timestamp: state.last_timestamp };
+        let no_batch = SequencedBatch {
+            last_sequence: -1,
+            last_offset: Offset::UNKNOWN,
+            offset_delta: 0,
+            timestamp: state.last_timestamp,
+        };
         let none = state.batches.is_empty().then_some(&no_batch);
         let seen = SequencedBatch { timestamp: state.last_seen_ms, ..no_batch };
         let seen = (state.last_seen_ms != state.last_timestamp).then_some(&seen);
@@ -87,8 +93,8 @@ fn load_entry(producers: &mut ProducerStates, entry: &[u8], seen: &mut Option<i6
     let producer_id = take(8);
     let epoch = take(2) as i16;
     let last_sequence = take(4) as i32;
-    let (last_offset, offset_delta, timestamp) = (take(8), take(4) as i32, take(8));
-    let (coordinator_epoch, current_txn_first_offset) = (take(4) as i32, take(8));
+    let (last_offset, offset_delta, timestamp) = (Offset(take(8)), take(4) as i32, take(8));
+    let (coordinator_epoch, current_txn_first_offset) = (take(4) as i32, Offset(take(8)));
     if producer_id < 0 || offset_delta < 0 || (last_sequence >= 0 && last_offset < i64::from(offset_delta)) {
         return None;
     }
@@ -123,7 +129,7 @@ mod tests {
     fn snapshot_round_trips() {
         let batch = |n: i32| SequencedBatch {
             last_sequence: n,
-            last_offset: i64::from(n) + 40,
+            last_offset: Offset(i64::from(n) + 40),
             offset_delta: 0,
             timestamp: 1000 + i64::from(n),
         };
@@ -136,7 +142,7 @@ mod tests {
                 batches: (1..=batches).map(batch).collect(),
                 last_timestamp: 1000 + i64::from(batches),
                 coordinator_epoch: 4,
-                current_txn_first_offset: 41,
+                current_txn_first_offset: Offset(41),
                 last_seen_ms: seen_ms,
             };
             producers.states.insert(producers.len() as i64, state);

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use chronik_protocol::batch::BatchHeader;
+use chronik_protocol::types::Offset;
 
 /// The number of batches cached per producer for duplicate detection, which matches a producer's maximum number of
 /// in-flight requests.
@@ -18,7 +19,7 @@ pub enum SequenceCheck {
     /// The batch is a retry of a batch that is already in the log.
     Duplicate {
         /// The base offset of the batch already in the log that the producer's retry duplicates.
-        base_offset: i64,
+        base_offset: Offset,
         /// The maximum timestamp, in milliseconds, of the batch already in the log that the producer's retry
         /// duplicates.
         timestamp: i64,
@@ -56,7 +57,7 @@ pub struct SequencedBatch {
     /// The sequence number of the last record.
     pub last_sequence: i32,
     /// The offset of the last record.
-    pub last_offset: i64,
+    pub last_offset: Offset,
     /// The last offset minus the base offset, which also equals the last sequence minus the first, modulo 2³¹.
     pub offset_delta: i32,
     /// The maximum timestamp of the batch, in milliseconds.
@@ -83,7 +84,7 @@ impl SequencedBatch {
     }
 
     /// Returns the offset of the first record.
-    pub fn base_offset(&self) -> i64 {
+    pub fn base_offset(&self) -> Offset {
         self.last_offset - i64::from(self.offset_delta)
     }
 }
@@ -100,7 +101,7 @@ pub struct ProducerState {
     /// The transaction coordinator's epoch, or -1 if there is none.
     pub coordinator_epoch: i32,
     /// The first offset of the open transaction, or -1 if there is none.
-    pub current_txn_first_offset: i64,
+    pub current_txn_first_offset: Offset,
     /// The broker's time in milliseconds when it last saw the producer. Expiration uses this instead of record
     /// timestamps, which the client controls.
     pub(crate) last_seen_ms: i64,
@@ -141,7 +142,7 @@ impl ProducerStates {
     }
 
     /// Returns the last offset of each producer that has a cached batch.
-    pub(crate) fn last_offsets(&self) -> impl Iterator<Item = i64> {
+    pub(crate) fn last_offsets(&self) -> impl Iterator<Item = Offset> {
         self.states.values().filter_map(|state| Some(state.batches.back()?.last_offset))
     }
 
@@ -191,7 +192,7 @@ impl ProducerStates {
             batches: VecDeque::new(),
             last_timestamp: -1,
             coordinator_epoch: -1,
-            current_txn_first_offset: -1,
+            current_txn_first_offset: Offset::UNKNOWN,
             last_seen_ms,
         });
         if state.epoch != header.producer_epoch {
@@ -201,7 +202,7 @@ impl ProducerStates {
         state.last_timestamp = header.max_timestamp;
         state.last_seen_ms = last_seen_ms;
         if header.is_control() {
-            state.current_txn_first_offset = -1;
+            state.current_txn_first_offset = Offset::UNKNOWN;
             return;
         }
         state.push(SequencedBatch::of(header));

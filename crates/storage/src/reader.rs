@@ -7,6 +7,7 @@ use bytes::Bytes;
 use chronik_env::block::Block;
 use chronik_env::fs::{File, FileSlice, is_unreadable, read_exact_at};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN, crc_of};
+use chronik_protocol::types::Offset;
 
 use crate::corruption::CorruptRange;
 use crate::error::ReadError;
@@ -51,12 +52,12 @@ impl AttemptError {
 
 impl LogReader {
     /// Returns the log start offset, which is the first readable offset.
-    pub fn log_start_offset(&self) -> i64 {
+    pub fn log_start_offset(&self) -> Offset {
         self.shared.log_start()
     }
 
     /// Returns the log end offset, which may include records that are not yet flushed.
-    pub fn log_end_offset(&self) -> i64 {
+    pub fn log_end_offset(&self) -> Offset {
         self.shared.end()
     }
 
@@ -78,13 +79,13 @@ impl LogReader {
     ///
     /// Returns [`ReadError`] if `from` is out of range, the batch is corrupt, the log was deleted, or an I/O error
     /// occurs.
-    pub fn read(&self, from: i64, max_bytes: usize, at_least_one: bool, before: i64) -> Result<Bytes, ReadError> {
+    pub fn read(&self, from: Offset, max_bytes: usize, at_least_one: bool, before: Offset) -> Result<Bytes, ReadError> {
         self.unless_removed(self.read_with_retries(from, max_bytes, at_least_one, before))
     }
 
     /// Returns whether a read of `max_bytes` from offset `from` is likely to wait for the disk. For a reader near the
     /// end of a log that is being written, this needs no system call.
-    pub fn is_cold(&self, from: i64, max_bytes: usize) -> bool {
+    pub fn is_cold(&self, from: Offset, max_bytes: usize) -> bool {
         let segments = self.shared.segments.load();
         let Some(at) = segments.partition_point(|segment| segment.base_offset <= from).checked_sub(1) else {
             return false;
@@ -112,10 +113,10 @@ impl LogReader {
 
     fn read_with_retries(
         &self,
-        from: i64,
+        from: Offset,
         max_bytes: usize,
         at_least_one: bool,
-        before: i64,
+        before: Offset,
     ) -> Result<Bytes, ReadError> {
         let mut attempts_left = 3;
         loop {
@@ -165,7 +166,13 @@ impl LogReader {
         false
     }
 
-    fn try_read(&self, from: i64, max_bytes: usize, at_least_one: bool, before: i64) -> Result<Bytes, AttemptError> {
+    fn try_read(
+        &self,
+        from: Offset,
+        max_bytes: usize,
+        at_least_one: bool,
+        before: Offset,
+    ) -> Result<Bytes, AttemptError> {
         let segments = self.shared.segments.load();
         let corrupt_ranges = self.shared.corrupt_ranges.load();
         if let Some(range) = corrupt_ranges.iter().find(|range| range.from_offset <= from && from < range.to_offset) {
@@ -200,11 +207,11 @@ impl LogReader {
     fn read_at(
         &self,
         segment: &Arc<Segment>,
-        (position, expected): (u64, i64),
-        from: i64,
+        (position, expected): (u64, Offset),
+        from: Offset,
         max_bytes: usize,
         at_least_one: bool,
-        before: i64,
+        before: Offset,
         corrupt_ranges: &[CorruptRange],
     ) -> Result<Bytes, AttemptError> {
         let file = segment.file(&self.shared)?;
@@ -256,7 +263,7 @@ pub struct BatchSlice {
     /// The file and byte range that contain the batches.
     pub bytes: FileSlice,
     /// The offset after the last batch.
-    pub next_offset: i64,
+    pub next_offset: Offset,
 }
 
 /// The minimum average batch size, in bytes, for sending batches directly from the segment file as a [`BatchSlice`].
@@ -271,7 +278,7 @@ impl LogReader {
     /// Returns `None` if the caller must use [`LogReader::read`] instead: the batches are few or small, the log has
     /// corruption, too many slices exist, or a check fails. Data written by an earlier process is also excluded until a
     /// read has verified its CRCs.
-    pub fn slice(&self, from: i64, max_bytes: usize, before: i64) -> Option<BatchSlice> {
+    pub fn slice(&self, from: Offset, max_bytes: usize, before: Offset) -> Option<BatchSlice> {
         let before = before.min(self.shared.end());
         let is_healthy = self.shared.corrupt_ranges.load().is_empty() && !self.shared.is_abandoned();
         if max_bytes < MIN_SLICE_BYTES || from < self.shared.log_start() || from >= before || !is_healthy {
@@ -313,7 +320,7 @@ impl LogReader {
     }
 
     /// Returns an empty batch collector for `segment`. `expected` is the minimum base offset of the first batch.
-    fn collector(&self, segment: &Segment, expected: i64, before: i64) -> BatchCollector {
+    fn collector(&self, segment: &Segment, expected: Offset, before: Offset) -> BatchCollector {
         let limit = self.shared.upper_bound(segment.base_offset).unwrap_or_else(|| self.shared.end());
         BatchCollector { base_offset: segment.base_offset, expected, before, limit, len: 0, before_gap: None }
     }
@@ -321,15 +328,15 @@ impl LogReader {
 
 /// A cursor that validates and accumulates consecutive complete batches.
 struct BatchCollector {
-    base_offset: i64,
+    base_offset: Offset,
     /// The minimum base offset of the next batch.
-    expected: i64,
-    before: i64,
+    expected: Offset,
+    before: Offset,
     /// The exclusive upper bound of the segment's offsets. A header that exceeds it is invalid.
-    limit: i64,
+    limit: Offset,
     len: usize,
     /// If an offset gap precedes the last collected batch, the values of `len` and `expected` before that batch.
-    before_gap: Option<(usize, i64)>,
+    before_gap: Option<(usize, Offset)>,
 }
 
 enum CollectResult {
@@ -345,7 +352,7 @@ enum CollectResult {
 impl BatchCollector {
     /// Collects the complete, valid batches in the requested range from `bytes`. The first batch must end at or after
     /// `from`.
-    fn take(&mut self, bytes: &[u8], from: i64) -> CollectResult {
+    fn take(&mut self, bytes: &[u8], from: Offset) -> CollectResult {
         while let Some(header) = BatchHeader::parse(&bytes[self.len..]) {
             let Some(size) = self.validate_next(&header, from) else {
                 return if self.len > 0 { CollectResult::Some } else { CollectResult::Invalid };
@@ -365,7 +372,7 @@ impl BatchCollector {
     }
 
     /// Returns the size of the batch in bytes, or `None` if `header` is not valid as the next batch.
-    fn validate_next(&self, header: &BatchHeader, from: i64) -> Option<usize> {
+    fn validate_next(&self, header: &BatchHeader, from: Offset) -> Option<usize> {
         let in_order = header.base_offset >= self.expected && header.last_offset() < self.limit;
         let reaches_from = self.len > 0 || header.last_offset() >= from;
         validate_header(header, self.base_offset).filter(|_| in_order && reaches_from)
@@ -397,9 +404,9 @@ impl BatchCollector {
 fn locate(
     shared: &Shared,
     segment: &Arc<Segment>,
-    from: i64,
+    from: Offset,
     corrupt_ranges: &[CorruptRange],
-) -> Result<Option<(u64, i64)>, AttemptError> {
+) -> Result<Option<(u64, Offset)>, AttemptError> {
     if from <= segment.base_offset && corrupt_ranges.iter().all(|range| range.segment != segment.base_offset) {
         return Ok((segment.size() > 0).then_some((0, segment.base_offset)));
     }
@@ -428,13 +435,13 @@ fn locate(
 pub(crate) fn scan_from(
     shared: &Shared,
     segment: &Arc<Segment>,
-    offset: i64,
+    offset: Offset,
     corrupt_ranges: &[CorruptRange],
 ) -> io::Result<Scan> {
     let size = segment.size();
     let upper = shared.upper_bound(segment.base_offset).unwrap_or_else(|| shared.end());
     let floor = segment.with_indexes(shared, |indexes| indexes.floor(offset))?;
-    let mut scan = Scan::new(segment.file(shared)?, size, segment.base_offset, upper, i64::MAX, corrupt_ranges);
+    let mut scan = Scan::new(segment.file(shared)?, size, segment.base_offset, upper, Offset::MAX, corrupt_ranges);
     scan.tolerate_unreadable();
     let position = match floor {
         Some((position, last_offset)) => {

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use chronik_env::fs::{Disk, File, OpenMode, read_file};
-use chronik_protocol::types::TopicId;
+use chronik_protocol::types::{LeaderEpoch, Offset, TopicId};
 use tracing::warn;
 
 use crate::checkpoint::CheckpointError;
@@ -41,7 +41,7 @@ pub struct RecoveryReport {
     /// The number of bytes truncated from the end of the log, including bytes that were saved to `saved_files`.
     pub truncated_bytes: u64,
     /// The offset at which the log was truncated, or `None` if it had no torn tail.
-    pub truncated_at: Option<i64>,
+    pub truncated_at: Option<Offset>,
     /// The files that preserve the truncated data. They are written only if valid batches followed the first invalid
     /// one.
     pub saved_files: Vec<PathBuf>,
@@ -59,15 +59,15 @@ pub(crate) struct RecoveredLog {
     pub segments: Vec<Arc<Segment>>,
     /// Whether the last segment accepts appends. If not, the next append creates a new segment.
     pub appendable: bool,
-    pub log_start: i64,
-    pub end: i64,
+    pub log_start: Offset,
+    pub end: Offset,
     pub producers: ProducerStates,
     pub epochs: EpochCache,
     /// Whether `epochs` does not depend on a checkpoint file without a checksum.
     pub are_epochs_verified: bool,
     pub corrupt_ranges: Vec<CorruptRange>,
     /// The offsets of the producer snapshots on disk, in ascending order.
-    pub snapshots: Vec<i64>,
+    pub snapshots: Vec<Offset>,
     /// Whether the partition directory and its `partition.metadata` file exist.
     pub dir_exists: bool,
 }
@@ -82,11 +82,11 @@ pub(crate) struct Recoverer<'a> {
     pub listing: Listing,
     pub corrupt_ranges: Vec<CorruptRange>,
     /// The offset below which the log is known to have been durable.
-    pub durable_offset: i64,
+    pub durable_offset: Offset,
     /// Whether the leader epochs do not depend on a checkpoint file without a checksum.
     pub are_epochs_verified: bool,
     /// If set, a batch is invalid if its leader epoch is above this value or below that of an earlier batch.
-    pub epoch_limit: Option<i32>,
+    pub epoch_limit: Option<LeaderEpoch>,
     pub report: RecoveryReport,
 }
 
@@ -99,7 +99,8 @@ pub(crate) fn recover(
     last_shutdown: LastShutdown,
     now_ms: i64,
 ) -> Result<(RecoveredLog, RecoveryReport), OpenError> {
-    let sanitize = |offset: i64| if (0..=Listing::MAX_OFFSET).contains(&offset) { offset } else { 0 };
+    let sanitize =
+        |offset: Offset| if (Offset(0)..=Listing::MAX_OFFSET).contains(&offset) { offset } else { Offset(0) };
     let mut checkpointed = CheckpointedOffsets {
         log_start_offset: sanitize(checkpointed.log_start_offset),
         recovery_point: sanitize(checkpointed.recovery_point),
@@ -126,7 +127,7 @@ pub(crate) fn recover(
         now_ms,
         listing,
         corrupt_ranges: Vec::new(),
-        durable_offset: 0,
+        durable_offset: Offset(0),
         are_epochs_verified: true,
         epoch_limit: None,
         report: RecoveryReport::default(),
@@ -230,7 +231,8 @@ impl Recoverer<'_> {
             recorded.iter().flatten().filter(|range| self.listing.contains_range(range)).copied().collect();
         // The file name alone proves that the log is durable below the snapshot's offset, even if the contents are
         // corrupt, because a producer snapshot is renamed into place only after the log is flushed.
-        self.durable_offset = self.checkpointed.recovery_point.max(self.listing.snapshots.last().copied().unwrap_or(0));
+        self.durable_offset =
+            self.checkpointed.recovery_point.max(self.listing.snapshots.last().copied().unwrap_or(Offset(0)));
         self.discard_partial_repairs()?;
         match self.options.replica {
             Some(replica) => self.find_lost_records(replica)?,
@@ -246,7 +248,8 @@ impl Recoverer<'_> {
         }
         // The followers of a leader with wrong epochs would truncate their logs. A replica therefore treats the batches
         // whose epochs cannot be repaired as invalid.
-        let checkpointed_epoch = epochs.as_ref().filter(|_| self.are_epochs_verified).map_or(-1, EpochCache::latest);
+        let checkpointed_epoch =
+            epochs.as_ref().filter(|_| self.are_epochs_verified).map_or(LeaderEpoch::UNKNOWN, EpochCache::latest);
         let epoch_limit = self.options.max_leader_epoch.max(checkpointed_epoch);
         if self.options.replica.is_some() && (walk.epoch_conflict || walk.epochs.latest() > epoch_limit) {
             self.epoch_limit = Some(epoch_limit);
@@ -279,14 +282,14 @@ impl Recoverer<'_> {
     }
 
     /// Limits the corrupt ranges to offsets below `end`, so that they do not hide batches appended later.
-    fn clip_corrupt_ranges(&mut self, end: i64) {
+    fn clip_corrupt_ranges(&mut self, end: Offset) {
         self.corrupt_ranges.retain(|range| range.from_offset < end);
         self.corrupt_ranges.iter_mut().for_each(|range| range.to_offset = range.to_offset.min(end));
     }
 
     /// Raises the log end offset to at least the durable offset and the log start offset, so that offsets are never
     /// reused. Durable offsets beyond the last batch are recorded as missing.
-    fn finalize_end_offset(&mut self, walk: &mut Walk, log_start: i64) {
+    fn finalize_end_offset(&mut self, walk: &mut Walk, log_start: Offset) {
         let last = self.listing.segments[self.listing.segments.len() - 1];
         let lost_from = walk.end.max(log_start);
         if lost_from < self.durable_offset {
@@ -316,7 +319,8 @@ impl Recoverer<'_> {
             let mut range_is_valid = true;
             if range.is_missing() && range.from_position < segment_file.len {
                 let (file, path) = self.open(segment_file)?;
-                let mut scan = Scan::new(file, segment_file.len, segment_file.base_offset, i64::MAX, i64::MIN, &[]);
+                let mut scan =
+                    Scan::new(file, segment_file.len, segment_file.base_offset, Offset::MAX, Offset::MIN, &[]);
                 scan.seek(range.from_position, segment_file.base_offset);
                 while let ScanItem::Batch { header, .. } = scan.next().map_err(OpenError::io(&path))? {
                     // An interrupted repair appends only batches whose offsets are within the missing `range`. A batch
@@ -337,7 +341,7 @@ impl Recoverer<'_> {
     ///
     /// Recovery calls this when it finds an index file with base offset `offset` but no matching `.log` file. If the
     /// preceding segment covers that offset, no segment was lost.
-    fn extends_past(&self, at: usize, offset: i64) -> Result<bool, OpenError> {
+    fn extends_past(&self, at: usize, offset: Offset) -> Result<bool, OpenError> {
         let segment_file = self.listing.segments[at];
         let path = self.shared.dir.join(names::log(segment_file.base_offset));
         Ok(replace::scan_end_offset(self.shared, &path, segment_file).map_err(OpenError::io(&path))? > offset)
@@ -388,7 +392,7 @@ impl Recoverer<'_> {
         Ok(())
     }
 
-    fn build_log(&mut self, mut walk: Walk, log_start: i64) -> RecoveredLog {
+    fn build_log(&mut self, mut walk: Walk, log_start: Offset) -> RecoveredLog {
         let segments: Vec<_> =
             self.listing.segments.iter().map(|file| Segment::new(file.base_offset, file.len, self.now_ms)).collect();
         for (segment, indexes) in segments[walk.first..].iter().zip(walk.indexes.drain(..)) {
@@ -423,8 +427,8 @@ impl Recoverer<'_> {
 
     /// Returns the offset and contents of the latest valid producer snapshot. A snapshot below the first segment is
     /// ignored, because the batches that followed it were deleted and its sequence numbers may be outdated.
-    fn read_snapshot(&mut self) -> Result<Option<(i64, ProducerStates)>, OpenError> {
-        let first = self.listing.segments.first().map_or(0, |first| first.base_offset);
+    fn read_snapshot(&mut self) -> Result<Option<(Offset, ProducerStates)>, OpenError> {
+        let first = self.listing.segments.first().map_or(Offset(0), |first| first.base_offset);
         for &offset in self.listing.snapshots.iter().rev().filter(|offset| **offset >= first) {
             let path = self.shared.dir.join(names::snapshot(offset));
             let bytes = read_file(self.disk(), &path, Listing::MAX_SNAPSHOT_BYTES).map_err(OpenError::io(&path))?;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use chronik_env::fs::{is_resource_exhausted, is_unreadable};
 use chronik_protocol::batch::BatchHeader;
+use chronik_protocol::types::{LeaderEpoch, Offset};
 
 use crate::corruption::{self, CorruptRange};
 use crate::error::ChangeError;
@@ -47,7 +48,7 @@ impl Log {
         let Some(segment) = segment.filter(|_| self.shared.corrupt_ranges.load().contains(range)) else {
             return Ok(false);
         };
-        let Ok(checked) = check_batches(batches, range.from_offset, -1) else { return Ok(false) };
+        let Ok(checked) = check_batches(batches, range.from_offset, LeaderEpoch::UNKNOWN) else { return Ok(false) };
         let headers = checked.into_iter().map(|(header, _)| header).collect::<Vec<_>>();
         let epoch_matches =
             |header: &BatchHeader| self.epochs.at(header.last_offset()) == Some(header.partition_leader_epoch);
@@ -183,7 +184,7 @@ impl Log {
 }
 
 /// Returns whether the batches contain a record for every offset from `next` through the end of the last batch.
-fn has_no_gaps(headers: &[BatchHeader], mut next: i64) -> bool {
+fn has_no_gaps(headers: &[BatchHeader], mut next: Offset) -> bool {
     headers.iter().all(|header| {
         let follows = header.base_offset <= next && is_dense(header);
         next = header.next_offset();

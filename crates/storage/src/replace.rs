@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use chronik_env::fs::{Dir, OpenMode, is_resource_exhausted};
+use chronik_protocol::types::Offset;
 
 use crate::compaction::{CleanedSegment, cleaned_path};
 use crate::corruption::CorruptRange;
@@ -157,9 +158,9 @@ pub(crate) fn resume(shared: &Shared, segments: &mut Vec<SegmentFile>, swap: Seg
 ///
 /// A compacted `.swap` file can end earlier than the old segments that it replaces. An old segment that starts at or
 /// after the returned offset contains only records that compaction discarded.
-pub(crate) fn scan_end_offset(shared: &Shared, path: &Path, segment_file: SegmentFile) -> io::Result<i64> {
+pub(crate) fn scan_end_offset(shared: &Shared, path: &Path, segment_file: SegmentFile) -> io::Result<Offset> {
     let file = shared.files.disk().open(path, OpenMode::Read)?;
-    let mut scan = Scan::new(file, segment_file.len, segment_file.base_offset, i64::MAX, i64::MAX, &[]);
+    let mut scan = Scan::new(file, segment_file.len, segment_file.base_offset, Offset::MAX, Offset::MAX, &[]);
     loop {
         match scan.next()? {
             ScanItem::Batch { .. } => {}

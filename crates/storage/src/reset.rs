@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use chronik_env::fs::{Dir, OpenMode, is_resource_exhausted};
+use chronik_protocol::types::Offset;
 
 use crate::epochs::{self, EpochCache};
 use crate::error::ChangeError;
@@ -35,7 +36,7 @@ impl Log {
     /// Returns [`ChangeError::Failed`] if the log has already failed. An I/O error fails the log, unless the cause is a
     /// full disk or the open file limit, in which case the log is unchanged. It is also unchanged if `offset` is above
     /// 2^60.
-    pub fn truncate_fully_and_start_at(&mut self, offset: i64, now_ms: i64) -> Result<(), ChangeError> {
+    pub fn truncate_fully_and_start_at(&mut self, offset: Offset, now_ms: i64) -> Result<(), ChangeError> {
         if self.failed {
             return Err(ChangeError::Failed);
         }
@@ -47,7 +48,7 @@ impl Log {
         Ok(())
     }
 
-    pub(crate) fn reset_to(&mut self, offset: i64, now_ms: i64) -> io::Result<()> {
+    pub(crate) fn reset_to(&mut self, offset: Offset, now_ms: i64) -> io::Result<()> {
         if self.has_files() {
             // Flushing first ensures that no earlier flush job writes an outdated index, snapshot or checkpoint file
             // after the reset.
@@ -65,7 +66,7 @@ impl Log {
     }
 
     /// Replaces all files of the log with one empty segment that starts at `offset`.
-    fn replace_all(&mut self, offset: i64, now_ms: i64) -> io::Result<()> {
+    fn replace_all(&mut self, offset: Offset, now_ms: i64) -> io::Result<()> {
         let shared = self.shared.clone();
         // The steps that can fail on a full disk or at the open file limit run before any existing file changes.
         shared.with_summaries(|_| ())?;
@@ -87,19 +88,19 @@ impl Log {
 }
 
 /// Replaces all files of a log that is being opened with one empty segment that starts at `offset`.
-pub(crate) fn start_at(shared: &Shared, offset: i64) -> io::Result<()> {
+pub(crate) fn start_at(shared: &Shared, offset: Offset) -> io::Result<()> {
     shared.files.disk().open(&begin_path(shared, offset), OpenMode::CreateNew)?;
     resume(shared, offset)
 }
 
 /// Completes a reset (deleting all records and restarting at `offset`) that was interrupted. Called while the log is
 /// being opened.
-pub(crate) fn resume(shared: &Shared, offset: i64) -> io::Result<()> {
+pub(crate) fn resume(shared: &Shared, offset: Offset) -> io::Result<()> {
     complete(shared, offset, &log_file_names(shared)?, &*shared.files.disk().open_dir(&shared.dir)?)
 }
 
 /// Deletes the `old` files, then renames the log's new, empty segment from `<offset>.log.begin` to `<offset>.log`.
-fn complete(shared: &Shared, offset: i64, old: &[String], dir: &dyn Dir) -> io::Result<()> {
+fn complete(shared: &Shared, offset: Offset, old: &[String], dir: &dyn Dir) -> io::Result<()> {
     let disk = shared.files.disk();
     dir.sync()?;
     old.iter().try_for_each(|name| remove_if_exists(disk, &shared.dir.join(name)))?;
@@ -108,7 +109,7 @@ fn complete(shared: &Shared, offset: i64, old: &[String], dir: &dyn Dir) -> io::
     dir.sync()
 }
 
-fn begin_path(shared: &Shared, offset: i64) -> PathBuf {
+fn begin_path(shared: &Shared, offset: Offset) -> PathBuf {
     shared.dir.join(names::log(offset) + names::BEGIN)
 }
 

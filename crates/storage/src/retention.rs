@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use chronik_env::fs::{Dir, is_resource_exhausted};
+use chronik_protocol::types::Offset;
 
 use crate::corruption;
 use crate::error::ChangeError;
@@ -20,7 +21,7 @@ const MAX_DELETIONS_PER_CALL: usize = 16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetentionResult {
     /// The log start offset after the deletion.
-    pub log_start_offset: i64,
+    pub log_start_offset: Offset,
     /// The total size of the deleted segment files, in bytes.
     pub removed_bytes: u64,
     /// The number of deleted segments.
@@ -42,7 +43,7 @@ impl Log {
     ///
     /// Returns [`ChangeError::Failed`] if the log has already failed. An I/O error during the deletion fails the log
     /// (see [`Log::is_failed`]). An error before the deletion starts, such as reaching the open file limit, does not.
-    pub fn apply_retention(&mut self, now_ms: i64, high_watermark: i64) -> Result<RetentionResult, ChangeError> {
+    pub fn apply_retention(&mut self, now_ms: i64, high_watermark: Offset) -> Result<RetentionResult, ChangeError> {
         if self.failed {
             return Err(ChangeError::Failed);
         }
@@ -78,7 +79,7 @@ impl Log {
     /// # Errors
     ///
     /// Returns [`ChangeError::Io`] if a segment's maximum timestamp cannot be read.
-    pub fn start_after_retention(&self, now_ms: i64, high_watermark: i64) -> Result<i64, ChangeError> {
+    pub fn start_after_retention(&self, now_ms: i64, high_watermark: Offset) -> Result<Offset, ChangeError> {
         let count = self.deletable_count(now_ms, high_watermark)?;
         let (segments, start) = (self.shared.segments.load(), self.shared.log_start());
         let Some(last_expired) = segments[..count].last().map(|segment| segment.base_offset) else { return Ok(start) };
@@ -111,7 +112,7 @@ impl Log {
     ///
     /// Returns [`ChangeError::Failed`] if the log has failed, or [`ChangeError::Io`] if a segment's maximum timestamp
     /// cannot be read.
-    pub fn is_retention_due(&self, now_ms: i64, high_watermark: i64) -> Result<bool, ChangeError> {
+    pub fn is_retention_due(&self, now_ms: i64, high_watermark: Offset) -> Result<bool, ChangeError> {
         if self.failed {
             return Err(ChangeError::Failed);
         }
@@ -138,7 +139,7 @@ impl Log {
     }
 
     /// Returns how many of the oldest segments are eligible for deletion.
-    fn deletable_count(&self, now_ms: i64, high_watermark: i64) -> io::Result<usize> {
+    fn deletable_count(&self, now_ms: i64, high_watermark: Offset) -> io::Result<usize> {
         let segments = self.shared.segments.load();
         let mut remaining_bytes: u64 = segments.iter().map(|segment| segment.size()).sum();
         let mut count = 0;
@@ -246,7 +247,7 @@ impl Log {
 
     /// Removes the deleted segments from the files that record index checksums (`index-summaries`) and corrupt ranges
     /// (`damaged-ranges`).
-    fn prune_auxiliary_files(&mut self, first_kept: i64) -> io::Result<()> {
+    fn prune_auxiliary_files(&mut self, first_kept: Offset) -> io::Result<()> {
         let dir = self.shared.dir.clone();
         let summaries = self.shared.with_summaries(|all| {
             let before = all.len();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use chronik_env::fs::{File, is_unreadable, read_exact_at};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN, crc_of};
+use chronik_protocol::types::{LeaderEpoch, Offset};
 
 use crate::corruption::CorruptRange;
 
@@ -29,7 +30,7 @@ pub(crate) enum ScanItem {
     /// The bytes at `position` are not a valid next batch. `offset` is the offset that was expected there.
     Invalid {
         position: u64,
-        offset: i64,
+        offset: Offset,
     },
     End,
 }
@@ -37,26 +38,26 @@ pub(crate) enum ScanItem {
 /// A scan of one segment. Its buffer is the size of one chunk or the largest batch, and never exceeds the file size.
 pub(crate) struct Scan {
     window: Window,
-    base_offset: i64,
+    base_offset: Offset,
     /// The exclusive upper bound of the segment's offsets.
-    upper: i64,
+    upper: Offset,
     /// The offset from which batch CRCs are verified.
-    verify_from: i64,
+    verify_from: Offset,
     corrupt_ranges: Vec<CorruptRange>,
     position: u64,
     /// The minimum base offset of the next batch. All batches scanned so far end below it.
-    expected: i64,
+    expected: Offset,
     /// The latest leader epoch seen so far, or `None` if epoch ordering is not checked.
-    leader_epoch: Option<i32>,
+    leader_epoch: Option<LeaderEpoch>,
     /// The offset below which the scan does not check that leader epochs never decrease.
-    epochs_from: i64,
+    epochs_from: Offset,
     /// The highest leader epoch that a valid batch can have.
-    max_epoch: i32,
+    max_epoch: LeaderEpoch,
     /// An offset at which the log once ended, so a record must have been appended there. If the scan finds a gap in the
     /// offsets at this point, it treats the batch as corrupt.
-    previous_end: Option<i64>,
+    previous_end: Option<Offset>,
     /// The offset beyond which the last batch is invalid if an offset gap precedes it.
-    final_gap_limit: i64,
+    final_gap_limit: Offset,
     resync_budget: u64,
 }
 
@@ -68,9 +69,9 @@ impl Scan {
     pub fn new(
         file: Arc<dyn File>,
         len: u64,
-        base_offset: i64,
-        upper: i64,
-        verify_from: i64,
+        base_offset: Offset,
+        upper: Offset,
+        verify_from: Offset,
         corrupt_ranges: &[CorruptRange],
     ) -> Self {
         let corrupt_ranges = corrupt_ranges.iter().filter(|range| range.segment == base_offset).copied().collect();
@@ -83,10 +84,10 @@ impl Scan {
             position: 0,
             expected: base_offset,
             leader_epoch: None,
-            epochs_from: i64::MIN,
-            max_epoch: i32::MAX,
+            epochs_from: Offset::MIN,
+            max_epoch: LeaderEpoch::MAX,
             previous_end: None,
-            final_gap_limit: i64::MAX,
+            final_gap_limit: Offset::MAX,
             resync_budget: len.saturating_mul(RESYNC_FACTOR),
         }
     }
@@ -98,7 +99,7 @@ impl Scan {
     }
 
     /// Moves to the batch boundary at `position` and expects offsets of at least `offset` from there.
-    pub fn seek(&mut self, position: u64, offset: i64) {
+    pub fn seek(&mut self, position: u64, offset: Offset) {
         self.position = position;
         self.expected = offset.max(self.base_offset);
     }
@@ -107,7 +108,7 @@ impl Scan {
     /// the batch header has the same last offset, the scan accepts the header's base offset, even after a gap in the
     /// offsets. Otherwise the batch is corrupt, and the scan starts at the beginning of the file, because only the
     /// preceding batch shows which base offset to expect.
-    pub fn seek_batch(&mut self, position: u64, last_offset: i64) -> io::Result<()> {
+    pub fn seek_batch(&mut self, position: u64, last_offset: Offset) -> io::Result<()> {
         let header = self.window.header(position, HEADER_CHUNK)?;
         let indexed =
             header.filter(|h| validate_header(h, self.base_offset).is_some() && h.last_offset() == last_offset);
@@ -117,42 +118,42 @@ impl Scan {
     }
 
     /// Verifies CRCs only for batches that end at or after `offset`.
-    pub fn set_verify_from(&mut self, offset: i64) {
+    pub fn set_verify_from(&mut self, offset: Offset) {
         self.verify_from = offset;
     }
 
     /// Enables the check that leader epochs never decrease, starting from `epoch`.
-    pub fn check_epochs(&mut self, epoch: i32) {
+    pub fn check_epochs(&mut self, epoch: LeaderEpoch) {
         self.leader_epoch = Some(epoch);
     }
 
     /// Tells the scan that `offset` was once the log end offset, so it cannot lie in an offset gap. The scan rejects a
     /// batch that would leave a gap there. Use this only for the last segment, because compaction can leave valid gaps
     /// in the others.
-    pub fn set_previous_end(&mut self, offset: i64) {
+    pub fn set_previous_end(&mut self, offset: Offset) {
         self.previous_end = Some(offset);
     }
 
     /// Rejects the last batch if an offset gap precedes it and it ends after `offset`. No later batch can show whether
     /// its base offset is corrupt, and a corrupt one would make the log appear longer than it is.
-    pub fn reject_final_gap(&mut self, offset: i64) {
+    pub fn reject_final_gap(&mut self, offset: Offset) {
         self.final_gap_limit = offset;
     }
 
     /// Rejects batches whose leader epoch is above `epoch`.
-    pub fn set_max_epoch(&mut self, epoch: i32) {
+    pub fn set_max_epoch(&mut self, epoch: LeaderEpoch) {
         self.max_epoch = epoch;
     }
 
     /// Limits the leader epoch check to batches at or after `offset`. The CRC does not cover the epoch, and a corrupt
     /// epoch must not invalidate batches that were already durable.
-    pub fn check_epochs_from(&mut self, offset: i64) {
+    pub fn check_epochs_from(&mut self, offset: Offset) {
         self.epochs_from = offset;
     }
 
     /// Returns the latest leader epoch seen so far, or -1 if there is none.
-    pub fn leader_epoch(&self) -> i32 {
-        self.leader_epoch.unwrap_or(-1)
+    pub fn leader_epoch(&self) -> LeaderEpoch {
+        self.leader_epoch.unwrap_or(LeaderEpoch::UNKNOWN)
     }
 
     pub fn file(&self) -> Arc<dyn File> {
@@ -160,7 +161,7 @@ impl Scan {
     }
 
     /// Returns the minimum base offset of the next batch.
-    pub fn expected_offset(&self) -> i64 {
+    pub fn expected_offset(&self) -> Offset {
         self.expected
     }
 
@@ -215,8 +216,8 @@ impl Scan {
 
     /// Skips from an invalid batch to the next batch with a valid CRC. Returns its position and base offset, or `None`
     /// if the rest of the file has no valid batch.
-    pub fn resync(&mut self) -> io::Result<Option<(u64, i64)>> {
-        let verify_from = std::mem::replace(&mut self.verify_from, i64::MIN);
+    pub fn resync(&mut self) -> io::Result<Option<(u64, Offset)>> {
+        let verify_from = std::mem::replace(&mut self.verify_from, Offset::MIN);
         let found = self.find_next_valid(self.position);
         self.verify_from = verify_from;
         let found = found?;
@@ -227,7 +228,7 @@ impl Scan {
         Ok(found)
     }
 
-    fn find_next_valid(&mut self, invalid_position: u64) -> io::Result<Option<(u64, i64)>> {
+    fn find_next_valid(&mut self, invalid_position: u64) -> io::Result<Option<(u64, Offset)>> {
         // First look for the next batch where the invalid batch's length field points. That field is probably intact,
         // whereas a search could mistake record data for a batch.
         if let Some(header) = self.window.header(invalid_position, HEADER_CHUNK)?
@@ -249,7 +250,7 @@ impl Scan {
     }
 
     /// Returns the header and size of the batch at `position` if it is valid and starts at or after offset `expected`.
-    fn batch_at(&mut self, position: u64, expected: i64) -> io::Result<Option<(BatchHeader, u64)>> {
+    fn batch_at(&mut self, position: u64, expected: Offset) -> io::Result<Option<(BatchHeader, u64)>> {
         let chunk = if self.verify_from <= expected { VERIFY_CHUNK } else { HEADER_CHUNK };
         let Some(header) = self.window.header(position, chunk)? else { return Ok(None) };
         let Some(size) = validate_header(&header, self.base_offset) else { return Ok(None) };
@@ -269,7 +270,7 @@ impl Scan {
         let is_unusual = has_gap(&header, expected) || header.max_timestamp < header.base_timestamp;
         if header.last_offset() >= self.verify_from || is_unusual {
             self.resync_budget =
-                self.resync_budget.saturating_sub(if self.verify_from == i64::MIN { size as u64 } else { 0 });
+                self.resync_budget.saturating_sub(if self.verify_from == Offset::MIN { size as u64 } else { 0 });
             match self.window.get(position, size, VERIFY_CHUNK)? {
                 Some(batch) if crc_of(batch) == header.crc => {}
                 _ => return Ok(None),
@@ -283,7 +284,7 @@ impl Scan {
 ///
 /// A batch was appended at `end`, so that offset cannot lie in a gap. Returns `false` if the batch starts after `end`,
 /// or if it straddles `end` and has offsets without records.
-fn is_consistent_with_end(header: &BatchHeader, end: i64) -> bool {
+fn is_consistent_with_end(header: &BatchHeader, end: Offset) -> bool {
     header.base_offset <= end && (header.last_offset() < end || header.base_offset == end || is_dense(header))
 }
 
@@ -294,14 +295,14 @@ pub(crate) fn is_dense(header: &BatchHeader) -> bool {
 
 /// Returns whether there is an offset gap before or inside a batch. Both compaction and header corruption cause gaps,
 /// so the CRC of such a batch must be verified.
-fn has_gap(header: &BatchHeader, expected: i64) -> bool {
+fn has_gap(header: &BatchHeader, expected: Offset) -> bool {
     header.base_offset != expected || !is_dense(header)
 }
 
 /// Returns the size of a batch in bytes, or `None` if its header is not valid for a segment that starts at
 /// `base_offset`.
-pub(crate) fn validate_header(header: &BatchHeader, base_offset: i64) -> Option<usize> {
-    let relative = header.base_offset.checked_sub(base_offset)?.checked_add(i64::from(header.last_offset_delta))?;
+pub(crate) fn validate_header(header: &BatchHeader, base_offset: Offset) -> Option<usize> {
+    let relative = header.base_offset.0.checked_sub(base_offset.0)?.checked_add(i64::from(header.last_offset_delta))?;
     let offsets = header.base_offset >= base_offset && header.last_offset_delta >= 0 && relative <= i64::from(i32::MAX);
     let next = header.base_offset.checked_add(i64::from(header.last_offset_delta))?.checked_add(1)?;
     (header.magic == 2 && offsets && next > 0 && header.records_count >= 0).then(|| header.size())?

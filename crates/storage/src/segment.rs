@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use arc_swap::ArcSwapOption;
 use chronik_env::fs::{File, OpenMode, read_exact_at};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
+use chronik_protocol::types::Offset;
 use parking_lot::{Mutex, RwLock};
 
 use crate::index::Indexes;
@@ -22,7 +23,7 @@ const UNKNOWN_TIMESTAMP: i64 = i64::MIN;
 /// A log segment, shared by the writer and all readers. Truncation creates a new `Segment`, so the size of an existing
 /// one never shrinks.
 pub(crate) struct Segment {
-    pub base_offset: i64,
+    pub base_offset: Offset,
     /// The time in milliseconds at which this process opened or created the segment. It determines the segment's age if
     /// no record has a timestamp.
     pub created_ms: i64,
@@ -61,11 +62,11 @@ enum IndexState {
 #[derive(Default)]
 struct Hints {
     next: usize,
-    ends: [(i64, u32); HINT_COUNT],
+    ends: [(Offset, u32); HINT_COUNT],
 }
 
 impl Segment {
-    pub fn new(base_offset: i64, size: u64, created_ms: i64) -> Arc<Self> {
+    pub fn new(base_offset: Offset, size: u64, created_ms: i64) -> Arc<Self> {
         Arc::new(Segment {
             base_offset,
             created_ms,
@@ -78,7 +79,7 @@ impl Segment {
             indexes_used: AtomicBool::new(false),
             indexes: RwLock::new(IndexState::Unloaded),
             cached_max_timestamp: AtomicI64::new(UNKNOWN_TIMESTAMP),
-            hints: Mutex::new(Hints { next: 0, ends: [(-1, 0); HINT_COUNT] }),
+            hints: Mutex::new(Hints { next: 0, ends: [(Offset::UNKNOWN, 0); HINT_COUNT] }),
         })
     }
 
@@ -111,7 +112,7 @@ impl Segment {
     }
 
     /// Returns a position at or before the batch that contains `offset`, or `None` if the indexes are not in memory.
-    pub fn indexed_position(&self, offset: i64) -> Option<u64> {
+    pub fn indexed_position(&self, offset: Offset) -> Option<u64> {
         let floor = match &*self.indexes.read() {
             IndexState::Writable(indexes) => indexes.floor(offset),
             IndexState::Loaded(indexes) => indexes.floor(offset),
@@ -279,13 +280,13 @@ impl Segment {
     }
 
     /// Returns the position at which to continue reading from `offset`, if a recent read ended there.
-    pub fn hint(&self, offset: i64) -> Option<u64> {
+    pub fn hint(&self, offset: Offset) -> Option<u64> {
         let hints = self.hints.lock();
         hints.ends.iter().find(|(end, _)| *end == offset).map(|(_, position)| u64::from(*position))
     }
 
     /// Records that a read ended at `position` and that `offset` is the next offset to read.
-    pub fn add_hint(&self, offset: i64, position: u64) {
+    pub fn add_hint(&self, offset: Offset, position: u64) {
         let mut hints = self.hints.lock();
         if hints.ends.iter().all(|(end, _)| *end != offset) {
             let at = hints.next;

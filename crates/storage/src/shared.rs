@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
 
 use arc_swap::ArcSwap;
 use chronik_env::fs::read_file;
+use chronik_protocol::types::Offset;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::corruption::CorruptRange;
@@ -78,26 +79,26 @@ impl Shared {
         }
     }
 
-    pub fn log_start(&self) -> i64 {
-        self.log_start.load(Ordering::Acquire)
+    pub fn log_start(&self) -> Offset {
+        Offset(self.log_start.load(Ordering::Acquire))
     }
 
-    pub fn set_log_start(&self, offset: i64) {
-        self.log_start.store(offset, Ordering::Release);
+    pub fn set_log_start(&self, offset: Offset) {
+        self.log_start.store(offset.0, Ordering::Release);
     }
 
     /// Returns the log end offset.
-    pub fn end(&self) -> i64 {
-        self.end.load(Ordering::Acquire)
+    pub fn end(&self) -> Offset {
+        Offset(self.end.load(Ordering::Acquire))
     }
 
-    pub fn set_end(&self, offset: i64) {
-        self.end.store(offset, Ordering::Release);
+    pub fn set_end(&self, offset: Offset) {
+        self.end.store(offset.0, Ordering::Release);
     }
 
     /// Sets both the log start offset and the log end offset to `offset`, in an order that keeps start ≤ end at all
     /// times. A concurrent reader may still see the old start with the new end.
-    pub fn set_bounds(&self, offset: i64) {
+    pub fn set_bounds(&self, offset: Offset) {
         if offset > self.end() {
             self.set_end(offset);
         }
@@ -175,7 +176,7 @@ impl Shared {
     /// file has no entry for the segment, or if the entry was written when the segment's size was not `size`.
     ///
     /// If the log has several segments, the file's contents are kept in memory for later calls.
-    pub fn summary(&self, base_offset: i64, size: u64) -> io::Result<Option<Summary>> {
+    pub fn summary(&self, base_offset: Offset, size: u64) -> io::Result<Option<Summary>> {
         let find = |all: &Summaries| all.get(&base_offset).filter(|summary| summary.log_size == size).copied();
         let mut summaries = self.summaries.lock();
         if let Some(summaries) = &*summaries {
@@ -205,7 +206,7 @@ impl Shared {
         Ok(indexes)
     }
 
-    fn read_indexes(&self, base_offset: i64, size: u64) -> io::Result<Option<Indexes>> {
+    fn read_indexes(&self, base_offset: Offset, size: u64) -> io::Result<Option<Indexes>> {
         let Some(summary) = self.summary(base_offset, size)? else { return Ok(None) };
         let (offsets_len, times_len) = summary.index_len();
         let Some(offsets) = self.read_bounded(names::offset_index(base_offset), offsets_len)? else { return Ok(None) };
@@ -235,7 +236,7 @@ impl Shared {
             size,
             segment.base_offset,
             upper.unwrap_or_else(|| self.end()),
-            i64::MAX,
+            Offset::MAX,
             &self.corrupt_ranges.load(),
         );
         scan.tolerate_unreadable();
@@ -269,10 +270,10 @@ impl Shared {
     /// Batches before `offset` are checked by header. Later batches are checked by CRC, up to the first valid one. If
     /// `is_unreadable` is set, all CRCs are verified up to the unreadable page, and every batch that overlaps that page
     /// is marked as corrupt.
-    pub fn detect_corruption(&self, segment: &Arc<Segment>, offset: i64, is_unreadable: bool) -> io::Result<()> {
+    pub fn detect_corruption(&self, segment: &Arc<Segment>, offset: Offset, is_unreadable: bool) -> io::Result<()> {
         let (size, upper) = (segment.size(), self.upper_bound(segment.base_offset).unwrap_or_else(|| self.end()));
         let corrupt_ranges = self.corrupt_ranges.load();
-        let verify_from = if is_unreadable { i64::MIN } else { offset };
+        let verify_from = if is_unreadable { Offset::MIN } else { offset };
         let mut scan = Scan::new(segment.file(self)?, size, segment.base_offset, upper, verify_from, &corrupt_ranges);
         scan.tolerate_unreadable();
         let mut found = Vec::new();
@@ -301,8 +302,8 @@ impl Shared {
                 file = %segment.path(self).display(),
                 from_position = range.from_position,
                 to_position = range.to_position,
-                from_offset = range.from_offset,
-                to_offset = range.to_offset,
+                from_offset = %range.from_offset,
+                to_offset = %range.to_offset,
                 "found a corrupt range in a log segment; its offsets cannot be read until it is repaired"
             );
         }
@@ -323,7 +324,7 @@ impl Shared {
 
     /// Returns the base offset of the segment after the one that starts at `base_offset`, or `None` for the last
     /// segment.
-    pub fn upper_bound(&self, base_offset: i64) -> Option<i64> {
+    pub fn upper_bound(&self, base_offset: Offset) -> Option<Offset> {
         let segments = self.segments.load();
         let next = segments.partition_point(|segment| segment.base_offset <= base_offset);
         segments.get(next).map(|segment| segment.base_offset)
@@ -332,7 +333,12 @@ impl Shared {
 
 /// Advances `scan` past the corruption that starts at `from` and returns the corrupt range. The range extends to `end`
 /// if no valid batch follows. `from` and `end` are (position, offset) pairs.
-fn skip_corruption(scan: &mut Scan, segment: i64, from: (u64, i64), end: (u64, i64)) -> io::Result<CorruptRange> {
+fn skip_corruption(
+    scan: &mut Scan,
+    segment: Offset,
+    from: (u64, Offset),
+    end: (u64, Offset),
+) -> io::Result<CorruptRange> {
     let (to_position, to_offset) = match scan.resync()? {
         Some(next) => next,
         None => {

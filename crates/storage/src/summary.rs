@@ -12,6 +12,7 @@ use std::io;
 use std::path::Path;
 
 use chronik_env::fs::{Disk, read_file, replace_file};
+use chronik_protocol::types::Offset;
 
 use crate::index::Indexes;
 
@@ -33,7 +34,7 @@ pub(crate) struct Summary {
     /// The maximum timestamp in milliseconds, or -1 if there is none.
     pub max_timestamp: i64,
     /// The last offset of the first batch that has `max_timestamp`.
-    pub max_timestamp_offset: i64,
+    pub max_timestamp_offset: Offset,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +50,7 @@ impl Fingerprint {
 }
 
 /// The index checksums and maximum timestamp of each closed segment, keyed by base offset.
-pub(crate) type Summaries = BTreeMap<i64, Summary>;
+pub(crate) type Summaries = BTreeMap<Offset, Summary>;
 
 impl Summary {
     pub fn new(indexes: &Indexes, log_size: u64, offset_index: &[u8], time_index: &[u8]) -> Self {
@@ -80,7 +81,7 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> io::Result<Summaries> {
 
 /// Durably removes the index checksums and maximum timestamps of the given segments from the `index-summaries` file in
 /// `dir`.
-pub(crate) fn remove(disk: &dyn Disk, dir: &Path, segments: impl Iterator<Item = i64>) -> io::Result<()> {
+pub(crate) fn remove(disk: &dyn Disk, dir: &Path, segments: impl Iterator<Item = Offset>) -> io::Result<()> {
     let mut summaries = read(disk, dir)?;
     let before = summaries.len();
     segments.for_each(|base_offset| _ = summaries.remove(&base_offset));
@@ -120,7 +121,7 @@ fn decode(bytes: &[u8]) -> Option<Summaries> {
     Some(entries.chunks_exact(ENTRY_LEN).map(decode_entry).collect())
 }
 
-fn decode_entry(entry: &[u8]) -> (i64, Summary) {
+fn decode_entry(entry: &[u8]) -> (Offset, Summary) {
     let read_i64 = |at: usize| i64::from_be_bytes(std::array::from_fn(|k| entry[at + k]));
     let read_u32 = |at: usize| u32::from_be_bytes(std::array::from_fn(|k| entry[at + k]));
     let fingerprint = |at: usize| Fingerprint { len: read_u32(at), crc: read_u32(at + 4) };
@@ -129,7 +130,7 @@ fn decode_entry(entry: &[u8]) -> (i64, Summary) {
         offset_index: fingerprint(16),
         time_index: fingerprint(24),
         max_timestamp: read_i64(32),
-        max_timestamp_offset: read_i64(40),
+        max_timestamp_offset: Offset(read_i64(40)),
     };
-    (read_i64(0), summary)
+    (Offset(read_i64(0)), summary)
 }

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use chronik_env::fs::{Dir, Disk, File, is_resource_exhausted, replace_file_without_dir_sync};
+use chronik_protocol::types::Offset;
 use parking_lot::Mutex;
 
 use crate::files::{FileCache, UnsyncedHandle};
@@ -23,11 +24,11 @@ const MAX_TICKETS: usize = 4096;
 /// A flush job that makes all records below an offset durable. At most one such job per log may run at a time.
 pub struct SyncTicket {
     shared: Arc<Shared>,
-    end_offset: i64,
+    end_offset: Offset,
     /// The sequence number of the last write that this flush job covers. It also identifies the job.
     last_change: u64,
     /// The segment files to flush, with their base offsets.
-    files: Vec<(i64, Arc<dyn File>)>,
+    files: Vec<(Offset, Arc<dyn File>)>,
     dirs: Vec<Arc<dyn Dir>>,
     aux_files: Vec<PendingOp>,
     /// Whether writing the index, snapshot and checkpoint files was deferred to the next flush, because the disk was
@@ -64,7 +65,7 @@ const CANCELED: u64 = u64::MAX;
 
 impl SyncTicket {
     /// Returns the offset below which all records are durable once [`SyncTicket::run`] succeeds.
-    pub fn end_offset(&self) -> i64 {
+    pub fn end_offset(&self) -> Offset {
         self.end_offset
     }
 
@@ -172,7 +173,7 @@ pub(crate) struct PendingWrites {
     changes: u64,
     /// The segment files with unflushed data, as (sequence number of the last write, base offset, file). They stay open
     /// until they are flushed.
-    files: Vec<(u64, i64, UnsyncedHandle<dyn File>)>,
+    files: Vec<(u64, Offset, UnsyncedHandle<dyn File>)>,
     /// The directories with unflushed entries. They are opened in advance, so that flushing cannot fail at the open
     /// file limit.
     dirs: Vec<(u64, UnsyncedHandle<dyn Dir>)>,
@@ -183,7 +184,7 @@ pub(crate) struct PendingWrites {
 
 impl PendingWrites {
     /// Records a write to the segment that starts at `base_offset`.
-    pub fn add_file(&mut self, base_offset: i64, file: &Arc<dyn File>, files: &FileCache) {
+    pub fn add_file(&mut self, base_offset: Offset, file: &Arc<dyn File>, files: &FileCache) {
         self.changes += 1;
         match self.files.iter_mut().find(|(_, base, _)| *base == base_offset) {
             Some((change, _, _)) => *change = self.changes,
@@ -227,11 +228,11 @@ impl PendingWrites {
     }
 
     /// Returns the file of the segment at `base_offset` if it has unflushed data.
-    pub fn file(&self, base_offset: i64) -> Option<&Arc<dyn File>> {
+    pub fn file(&self, base_offset: Offset) -> Option<&Arc<dyn File>> {
         self.files.iter().find(|(_, base, _)| *base == base_offset).map(|(_, _, handle)| handle.handle())
     }
 
-    pub fn remove_file(&mut self, base_offset: i64) {
+    pub fn remove_file(&mut self, base_offset: Offset) {
         self.files.retain(|(_, base, _)| *base != base_offset);
     }
 
@@ -258,7 +259,7 @@ impl PendingWrites {
     }
 
     /// Returns a job that flushes all pending writes, or `None` if there are none.
-    pub fn ticket(&self, shared: &Arc<Shared>, end_offset: i64) -> Option<SyncTicket> {
+    pub fn ticket(&self, shared: &Arc<Shared>, end_offset: Offset) -> Option<SyncTicket> {
         if self.is_empty() {
             return None;
         }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use chronik_env::fs::read_exact_at;
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::records::{Limits, RecordMeta, walk};
+use chronik_protocol::types::{LeaderEpoch, Offset};
 
 use crate::error::ReadError;
 use crate::reader::{LogReader, scan_from};
@@ -18,18 +19,18 @@ use crate::segment::Segment;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampedOffset {
     /// The offset of the record.
-    pub offset: i64,
+    pub offset: Offset,
     /// The timestamp of the record, in milliseconds.
     pub timestamp: i64,
     /// The leader epoch of the record's batch.
-    pub leader_epoch: i32,
+    pub leader_epoch: LeaderEpoch,
 }
 
 /// The offset range `from..before` of a search. `before` must be a batch boundary.
 #[derive(Clone, Copy)]
 struct Bounds {
-    from: i64,
-    before: i64,
+    from: Offset,
+    before: Offset,
 }
 
 impl LogReader {
@@ -41,14 +42,14 @@ impl LogReader {
     /// # Errors
     ///
     /// Returns [`ReadError`] if a candidate batch cannot be decoded, the log was deleted, or an I/O error occurs.
-    pub fn offset_for_timestamp(&self, timestamp: i64, before: i64) -> Result<Option<TimestampedOffset>, ReadError> {
+    pub fn offset_for_timestamp(&self, timestamp: i64, before: Offset) -> Result<Option<TimestampedOffset>, ReadError> {
         self.unless_removed(self.search_segments(before, |segments, bounds| self.search(timestamp, segments, bounds)))
     }
 
     fn search(
         &self,
         timestamp: i64,
-        segments: &[(Arc<Segment>, i64)],
+        segments: &[(Arc<Segment>, Offset)],
         bounds: Bounds,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
         for (segment, _) in segments {
@@ -69,13 +70,13 @@ impl LogReader {
     /// # Errors
     ///
     /// Returns [`ReadError`] if a candidate batch cannot be decoded, the log was deleted, or an I/O error occurs.
-    pub fn max_timestamp(&self, before: i64) -> Result<Option<TimestampedOffset>, ReadError> {
+    pub fn max_timestamp(&self, before: Offset) -> Result<Option<TimestampedOffset>, ReadError> {
         self.unless_removed(self.search_segments(before, |segments, bounds| self.search_max(segments, bounds)))
     }
 
     fn search_max(
         &self,
-        segments: &[(Arc<Segment>, i64)],
+        segments: &[(Arc<Segment>, Offset)],
         bounds: Bounds,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
         let mut best: Option<TimestampedOffset> = None;
@@ -98,8 +99,8 @@ impl LogReader {
     /// search would have skipped it as deleted.
     fn search_segments<T>(
         &self,
-        before: i64,
-        search: impl Fn(&[(Arc<Segment>, i64)], Bounds) -> Result<T, ReadError>,
+        before: Offset,
+        search: impl Fn(&[(Arc<Segment>, Offset)], Bounds) -> Result<T, ReadError>,
     ) -> Result<T, ReadError> {
         loop {
             let bounds = Bounds { from: self.shared.log_start(), before: before.min(self.shared.end()) };
@@ -112,7 +113,7 @@ impl LogReader {
     }
 
     /// Returns the segments that overlap `bounds`, each with the exclusive upper bound of its offsets.
-    fn segments_in(&self, bounds: Bounds) -> Vec<(Arc<Segment>, i64)> {
+    fn segments_in(&self, bounds: Bounds) -> Vec<(Arc<Segment>, Offset)> {
         let segments = self.shared.segments.load();
         let uppers = segments.iter().skip(1).map(|next| next.base_offset).chain([self.shared.end()]);
         let all = segments.iter().cloned().zip(uppers);
@@ -156,7 +157,11 @@ impl LogReader {
         best_timestamp: i64,
         bounds: Bounds,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
-        let mut best = TimestampedOffset { offset: -1, timestamp: best_timestamp, leader_epoch: -1 };
+        let mut best = TimestampedOffset {
+            offset: Offset::UNKNOWN,
+            timestamp: best_timestamp,
+            leader_epoch: LeaderEpoch::UNKNOWN,
+        };
         self.each_batch(segment, bounds.from, best_timestamp.saturating_add(1), bounds, |header, body| {
             if header.max_timestamp > best.timestamp {
                 let mut visit = |offset, record_timestamp| {
@@ -181,7 +186,7 @@ impl LogReader {
     fn each_batch(
         &self,
         segment: &Arc<Segment>,
-        offset: i64,
+        offset: Offset,
         timestamp: i64,
         bounds: Bounds,
         mut visit: impl FnMut(&BatchHeader, &[u8]) -> Option<ControlFlow<()>>,
@@ -228,7 +233,7 @@ fn next_valid_batch(scan: &mut Scan) -> io::Result<Option<(BatchHeader, u64, u64
 }
 
 /// Calls `visit` with the offset and timestamp of each record. Returns `None` if the batch is corrupt.
-fn each_record(header: &BatchHeader, body: &[u8], visit: &mut dyn FnMut(i64, i64) -> ControlFlow<()>) -> Option<()> {
+fn each_record(header: &BatchHeader, body: &[u8], visit: &mut dyn FnMut(Offset, i64) -> ControlFlow<()>) -> Option<()> {
     let mut out_of_range = false;
     let on_record = |record: RecordMeta| {
         if !(0..=header.last_offset_delta).contains(&record.offset_delta) {

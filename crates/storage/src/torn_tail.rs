@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use chronik_env::fs::{Disk, File, OpenMode, read_exact_at};
+use chronik_protocol::types::Offset;
 
 use crate::error::OpenError;
 use crate::listing::SegmentFile;
@@ -22,7 +23,7 @@ const MAX_COPIES_PER_OFFSET: u32 = 100;
 ///
 /// The order of the steps lets recovery repeat an interrupted truncation: back up the bytes to be removed, remove the
 /// later segments from last to first, then shorten the torn segment.
-pub(crate) fn truncate(recoverer: &mut Recoverer<'_>, torn: TornTail, end: i64) -> Result<(), OpenError> {
+pub(crate) fn truncate(recoverer: &mut Recoverer<'_>, torn: TornTail, end: Offset) -> Result<(), OpenError> {
     let later: Vec<SegmentFile> = recoverer.listing.segments.split_off(torn.segment + 1);
     let segment_file = recoverer.listing.segments[torn.segment];
     let (file, path) = recoverer.open(segment_file)?;
@@ -55,7 +56,7 @@ pub(crate) fn truncate(recoverer: &mut Recoverer<'_>, torn: TornTail, end: i64) 
 fn contains_valid_batch(recoverer: &Recoverer<'_>, segments: &[SegmentFile]) -> Result<bool, OpenError> {
     for segment_file in segments {
         let (file, path) = recoverer.open(*segment_file)?;
-        let mut scan = Scan::new(file, segment_file.len, segment_file.base_offset, i64::MAX, 0, &[]);
+        let mut scan = Scan::new(file, segment_file.len, segment_file.base_offset, Offset::MAX, Offset(0), &[]);
         let valid = match scan.next().map_err(OpenError::io(&path))? {
             ScanItem::Batch { .. } => true,
             ScanItem::Invalid { .. } => scan.resync().map_err(OpenError::io(&path))?.is_some(),

@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use chronik_env::fs::{Dir, File, is_resource_exhausted, read_file, replace_file};
+use chronik_protocol::types::Offset;
 
 use crate::corruption::{self, CorruptRange};
 use crate::epochs::{self, EpochCache};
@@ -29,12 +30,12 @@ struct TruncationPoint {
     segment: usize,
     /// The size in bytes of the last retained segment after the truncation.
     position: u64,
-    end: i64,
+    end: Offset,
 }
 
 /// Returns the part of a corrupt range that remains after truncating at `point`. `last_base` is the base offset of the
 /// last retained segment.
-fn remaining(range: &CorruptRange, last_base: i64, point: &TruncationPoint) -> Option<CorruptRange> {
+fn remaining(range: &CorruptRange, last_base: Offset, point: &TruncationPoint) -> Option<CorruptRange> {
     let bytes_left = range.segment < last_base || (range.segment == last_base && range.to_position <= point.position);
     let left = CorruptRange { to_offset: range.to_offset.min(point.end), ..*range };
     (bytes_left && left.from_offset <= left.to_offset && left.from_offset < point.end).then_some(left)
@@ -47,7 +48,7 @@ impl Log {
     /// # Errors
     ///
     /// Returns any I/O error from reading the segment or its indexes.
-    pub fn end_after_truncation(&self, offset: i64) -> io::Result<i64> {
+    pub fn end_after_truncation(&self, offset: Offset) -> io::Result<Offset> {
         let (start, end) = (self.shared.log_start(), self.shared.end());
         match start < offset && offset < end {
             true => Ok(self.truncation_point(offset)?.end.max(start)),
@@ -70,7 +71,7 @@ impl Log {
     /// Returns [`ChangeError::BelowLogStart`] if `offset` is below the log start offset, or [`ChangeError::Failed`] if
     /// the log has already failed. An I/O error fails the log, unless the cause is a full disk or the open file limit,
     /// in which case nothing is truncated.
-    pub fn truncate_to(&mut self, offset: i64) -> Result<(), ChangeError> {
+    pub fn truncate_to(&mut self, offset: Offset) -> Result<(), ChangeError> {
         if self.failed {
             return Err(ChangeError::Failed);
         }
@@ -88,7 +89,7 @@ impl Log {
         Ok(())
     }
 
-    fn truncate(&mut self, offset: i64) -> io::Result<()> {
+    fn truncate(&mut self, offset: Offset) -> io::Result<()> {
         // Flushing first ensures that no earlier flush job writes an outdated index, snapshot or checkpoint file after
         // the truncation.
         self.sync_now()?;
@@ -121,7 +122,7 @@ impl Log {
         Ok(())
     }
 
-    fn truncation_point(&self, offset: i64) -> io::Result<TruncationPoint> {
+    fn truncation_point(&self, offset: Offset) -> io::Result<TruncationPoint> {
         let corrupt_ranges = self.shared.corrupt_ranges.load();
         let containing = corrupt_ranges.iter().find(|range| range.from_offset <= offset && offset < range.to_offset);
         let mut point = match containing {
@@ -140,13 +141,13 @@ impl Log {
     }
 
     /// Returns the index of the last segment that starts at or before `offset`, or 0 if there is none.
-    fn floor(&self, offset: i64) -> usize {
+    fn floor(&self, offset: Offset) -> usize {
         let segments = self.shared.segments.load();
         segments.partition_point(|segment| segment.base_offset <= offset).saturating_sub(1)
     }
 
     /// Returns the truncation point for `offset`, assuming that the segment at index `segment` becomes the last one.
-    fn truncation_point_in(&self, segment: usize, offset: i64) -> io::Result<TruncationPoint> {
+    fn truncation_point_in(&self, segment: usize, offset: Offset) -> io::Result<TruncationPoint> {
         let (segments, corrupt_ranges) = (self.shared.segments.load(), self.shared.corrupt_ranges.load());
         let last = &segments[segment];
         // The scan starts before `offset`, because it must find the last batch that survives the truncation. The end of
@@ -162,7 +163,7 @@ impl Log {
                     let is_retained =
                         |range: &&CorruptRange| range.segment == last.base_offset && range.to_position <= position;
                     let end =
-                        corrupt_ranges.iter().filter(is_retained).map(|range| range.to_offset).fold(end, i64::max);
+                        corrupt_ranges.iter().filter(is_retained).map(|range| range.to_offset).fold(end, Offset::max);
                     return Ok(TruncationPoint { segment, position, end });
                 }
                 ScanItem::Invalid { position, offset: end } => return Ok(TruncationPoint { segment, position, end }),
@@ -214,7 +215,7 @@ impl Log {
     }
 
     /// Removes the truncated ranges from the list of corrupt ranges, both on disk and in memory.
-    fn truncate_corrupt_ranges(&self, point: &TruncationPoint, last_base: i64) -> io::Result<()> {
+    fn truncate_corrupt_ranges(&self, point: &TruncationPoint, last_base: Offset) -> io::Result<()> {
         let corrupt_ranges = self.shared.corrupt_ranges.load_full();
         let kept: Vec<_> = corrupt_ranges.iter().filter_map(|range| remaining(range, last_base, point)).collect();
         if kept != **corrupt_ranges {
@@ -229,11 +230,11 @@ impl Log {
     fn rebuild_state(&self, point: &TruncationPoint) -> io::Result<(ProducerStates, EpochCache)> {
         let disk = self.shared.files.disk();
         let expiration_ms = self.options.producer_id_expiration_ms;
-        let (mut producers, mut replay_from) = (ProducerStates::new(expiration_ms), 0);
+        let (mut producers, mut replay_from) = (ProducerStates::new(expiration_ms), Offset(0));
         let segments = self.shared.segments.load();
         // The batches that followed a snapshot below the first segment were deleted, so that snapshot is outdated.
-        let usable = segments.first().map_or(0, |first| first.base_offset)..=point.end;
-        for &offset in self.snapshots.iter().rev().filter(|offset| usable.contains(offset)) {
+        let usable = segments.first().map_or(Offset(0), |first| first.base_offset)..=point.end;
+        for &offset in self.snapshots.iter().rev().filter(|offset| usable.contains(*offset)) {
             let path = self.shared.dir.join(names::snapshot(offset));
             let bytes = read_file(disk, &path, Listing::MAX_SNAPSHOT_BYTES)?;
             if let Some(read) = bytes.and_then(|bytes| producer_snapshot::decode(&bytes, expiration_ms)) {
@@ -246,10 +247,10 @@ impl Log {
         let first = segments.partition_point(|segment| segment.base_offset <= replay_from).saturating_sub(1);
         let corrupt_ranges = self.shared.corrupt_ranges.load();
         for (at, segment) in segments.iter().enumerate().take(point.segment + 1).skip(first) {
-            let upper = self.shared.upper_bound(segment.base_offset).unwrap_or(i64::MAX);
+            let upper = self.shared.upper_bound(segment.base_offset).unwrap_or(Offset::MAX);
             let len = if at == point.segment { point.position } else { segment.size() };
             let mut scan =
-                Scan::new(segment.file(&self.shared)?, len, segment.base_offset, upper, i64::MAX, &corrupt_ranges);
+                Scan::new(segment.file(&self.shared)?, len, segment.base_offset, upper, Offset::MAX, &corrupt_ranges);
             loop {
                 match scan.next()? {
                     ScanItem::Batch { header, .. } => {

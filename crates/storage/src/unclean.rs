@@ -159,7 +159,7 @@ fn decode_line(line: &str) -> Option<(TopicId, PartitionId)> {
         return None;
     }
     let (topic, partition) = key.split_once(' ')?;
-    Some((decode_id(topic)?, parse_number(partition)?))
+    Some((decode_id(topic)?, PartitionId(parse_number(partition)?)))
 }
 
 #[cfg(test)]
@@ -191,61 +191,64 @@ mod tests {
         TopicId::from_bytes([n; 16])
     }
 
+    fn key(topic: u8, partition: i32) -> (TopicId, PartitionId) {
+        (id(topic), PartitionId(partition))
+    }
+
     #[test]
     fn file_format_is_stable() {
-        let text = encode(&BTreeSet::from([(id(1), 0), (id(2), 99_999)]));
+        let text = encode(&BTreeSet::from([key(1, 0), key(2, 99_999)]));
         let lines = "AQEBAQEBAQEBAQEBAQEBAQ 0 36368a26\nAgICAgICAgICAgICAgICAg 99999 01d5f95d\n";
         assert_eq!(text, format!("1\n{lines}end\n"));
-        assert_eq!(decode(format!("0\n{lines}").as_bytes()), Some(BTreeSet::from([(id(1), 0), (id(2), 99_999)])));
+        assert_eq!(decode(format!("0\n{lines}").as_bytes()), Some(BTreeSet::from([key(1, 0), key(2, 99_999)])));
     }
 
     #[test]
     fn marks_survive_power_loss() {
         let disk = disk();
         let mut file = create(&disk, Partitions::new());
-        file.mark(id(1), 7)
-            .and_then(|()| file.mark(id(1), 7))
-            .and_then(|()| file.mark(id(2), 0))
+        file.mark(id(1), PartitionId(7))
+            .and_then(|()| file.mark(id(1), PartitionId(7)))
+            .and_then(|()| file.mark(id(2), PartitionId(0)))
             .expect("mark partitions");
         let after = disk.image(CrashMode::KeepNone, 1);
-        assert_eq!(read(&after), Some(BTreeSet::from([(id(1), 7), (id(2), 0)])));
+        assert_eq!(read(&after), Some(BTreeSet::from([key(1, 7), key(2, 0)])));
     }
 
     #[test]
     fn retain_unmarks_partitions_and_allows_new_marks() {
         let disk = disk();
-        let mut file = create(&disk, BTreeSet::from([(id(1), 0), (id(1), 1)]));
+        let mut file = create(&disk, BTreeSet::from([key(1, 0), key(1, 1)]));
         file.retain(|_, partition| partition == 1)
-            .and_then(|()| file.mark(id(3), 2))
+            .and_then(|()| file.mark(id(3), PartitionId(2)))
             .expect("unmark and mark partitions");
         let after = disk.image(CrashMode::KeepNone, 1);
-        assert_eq!(read(&after), Some(BTreeSet::from([(id(1), 1), (id(3), 2)])));
-        file.mark(id(1), 0).expect("mark a partition again");
-        assert_eq!(read(&disk), Some(BTreeSet::from([(id(1), 0), (id(1), 1), (id(3), 2)])));
+        assert_eq!(read(&after), Some(BTreeSet::from([key(1, 1), key(3, 2)])));
+        file.mark(id(1), PartitionId(0)).expect("mark a partition again");
+        assert_eq!(read(&disk), Some(BTreeSet::from([key(1, 0), key(1, 1), key(3, 2)])));
     }
 
     #[test]
     fn full_disk_errors_are_retriable() {
         let disk = disk();
-        let mut file = create(&disk, BTreeSet::from([(id(1), 0), (id(1), 1)]));
+        let mut file = create(&disk, BTreeSet::from([key(1, 0), key(1, 1)]));
         disk.set_capacity(1);
         let assert_disk_full = |result: io::Result<()>| {
             assert_eq!(result.expect_err("write should fail on a full disk").kind(), io::ErrorKind::StorageFull)
         };
-        assert_disk_full(file.mark(id(2), 0));
+        assert_disk_full(file.mark(id(2), PartitionId(0)));
         assert_disk_full(file.retain(|_, partition| partition == 0));
         disk.set_capacity(u64::MAX);
-        file.mark(id(1), 1).and_then(|()| file.mark(id(2), 0)).expect("mark partitions after freeing disk space");
-        assert_eq!(
-            read(&disk.image(CrashMode::KeepNone, 1)),
-            Some(BTreeSet::from([(id(1), 0), (id(1), 1), (id(2), 0)]))
-        );
+        file.mark(id(1), PartitionId(1))
+            .and_then(|()| file.mark(id(2), PartitionId(0)))
+            .expect("mark partitions after freeing disk space");
+        assert_eq!(read(&disk.image(CrashMode::KeepNone, 1)), Some(BTreeSet::from([key(1, 0), key(1, 1), key(2, 0)])));
     }
 
     #[test]
     fn marks_are_never_written_to_replaced_file() {
         let disk = disk();
-        let mut file = create(&disk, BTreeSet::from([(id(1), 0), (id(1), 1)]));
+        let mut file = create(&disk, BTreeSet::from([key(1, 0), key(1, 1)]));
         let no_second_open = FaultRule {
             call: DiskCall::Open,
             path_contains: FILE_NAME.into(),
@@ -256,17 +259,17 @@ mod tests {
         disk.inject_fault(no_second_open);
         assert!(file.retain(|_, partition| partition == 0).is_err_and(|e| is_resource_exhausted(&e)));
         assert!(
-            file.mark(id(2), 0).is_err_and(|e| is_resource_exhausted(&e)),
+            file.mark(id(2), PartitionId(0)).is_err_and(|e| is_resource_exhausted(&e)),
             "marking should fail while the file cannot be reopened"
         );
-        file.mark(id(2), 1).expect("mark a partition after the file is reopened");
-        assert_eq!(read(&disk.image(CrashMode::KeepNone, 1)), Some(BTreeSet::from([(id(1), 0), (id(2), 1)])));
+        file.mark(id(2), PartitionId(1)).expect("mark a partition after the file is reopened");
+        assert_eq!(read(&disk.image(CrashMode::KeepNone, 1)), Some(BTreeSet::from([key(1, 0), key(2, 1)])));
     }
 
     #[test]
     fn enospc_from_directory_fsync_is_not_retriable() {
         let disk = disk();
-        let mut file = create(&disk, BTreeSet::from([(id(1), 0), (id(1), 1)]));
+        let mut file = create(&disk, BTreeSet::from([key(1, 0), key(1, 1)]));
         let rule = FaultRule {
             call: DiskCall::SyncDir,
             path_contains: String::new(),
@@ -281,7 +284,7 @@ mod tests {
     #[test]
     fn directory_open_failure_leaves_list_unchanged() {
         let disk = disk();
-        let mut file = create(&disk, BTreeSet::from([(id(1), 0), (id(1), 1)]));
+        let mut file = create(&disk, BTreeSet::from([key(1, 0), key(1, 1)]));
         let rule = FaultRule {
             call: DiskCall::OpenDir,
             path_contains: String::new(),
@@ -291,17 +294,14 @@ mod tests {
         };
         disk.inject_fault(rule);
         assert!(file.retain(|_, partition| partition == 0).is_err_and(|e| is_resource_exhausted(&e)));
-        file.mark(id(2), 0).expect("mark a partition");
-        assert_eq!(
-            read(&disk.image(CrashMode::KeepNone, 1)),
-            Some(BTreeSet::from([(id(1), 0), (id(1), 1), (id(2), 0)]))
-        );
+        file.mark(id(2), PartitionId(0)).expect("mark a partition");
+        assert_eq!(read(&disk.image(CrashMode::KeepNone, 1)), Some(BTreeSet::from([key(1, 0), key(1, 1), key(2, 0)])));
     }
 
     #[test]
     fn fatal_error_is_not_masked_by_retriable_error() {
         let disk = disk();
-        let mut file = create(&disk, BTreeSet::from([(id(1), 0), (id(1), 1)]));
+        let mut file = create(&disk, BTreeSet::from([key(1, 0), key(1, 1)]));
         let rule = |call, after, failure| FaultRule { call, path_contains: FILE_NAME.into(), after, times: 1, failure };
         disk.inject_fault(rule(DiskCall::Entry, 0, Failure::Eio));
         disk.inject_fault(rule(DiskCall::Open, 1, Failure::NoSpace));
@@ -314,7 +314,7 @@ mod tests {
     fn missing_or_corrupt_file_makes_all_partitions_unclean() {
         let disk = disk();
         assert_eq!(read(&disk), None, "file is missing");
-        let good = encode(&BTreeSet::from([(id(1), 0), (id(2), 1)]));
+        let good = encode(&BTreeSet::from([key(1, 0), key(2, 1)]));
         let put = |contents: &[u8]| {
             replace_file(&disk, &Path::new(DIR).join(FILE_NAME), contents).expect("write the test file");
             read(&disk)

@@ -7,6 +7,7 @@ use std::io;
 
 use chronik_env::fs::{OpenMode, read_exact_at};
 use chronik_protocol::batch::BatchHeader;
+use chronik_protocol::types::{LeaderEpoch, Offset};
 
 use crate::corruption::CorruptRange;
 use crate::epochs::EpochCache;
@@ -26,7 +27,7 @@ pub(crate) struct Walk {
     pub indexes: Vec<Indexes>,
     pub producers: ProducerStates,
     pub epochs: EpochCache,
-    pub end: i64,
+    pub end: Offset,
     pub appendable: bool,
     pub corrupt_ranges: Vec<CorruptRange>,
     pub torn: Option<TornTail>,
@@ -56,7 +57,7 @@ impl Recoverer<'_> {
     pub fn walk_log(
         &mut self,
         ranges_known: bool,
-        snapshot: Option<&(i64, ProducerStates)>,
+        snapshot: Option<&(Offset, ProducerStates)>,
         epochs: Option<&EpochCache>,
     ) -> Result<(Walk, bool), OpenError> {
         if let (LastShutdown::Clean, Some(epochs), true) = (self.last_shutdown, epochs, ranges_known)
@@ -71,7 +72,7 @@ impl Recoverer<'_> {
     /// with a clean shutdown.
     fn walk_tail(
         &mut self,
-        snapshot: Option<&(i64, ProducerStates)>,
+        snapshot: Option<&(Offset, ProducerStates)>,
         epochs: &EpochCache,
     ) -> Result<Option<Walk>, OpenError> {
         let last = self.listing.segments.len() - 1;
@@ -81,8 +82,8 @@ impl Recoverer<'_> {
         }
         let (file, path) = self.open(segment_file)?;
         let io = OpenError::io;
-        let mut scan = Scan::new(file, segment_file.len, segment_file.base_offset, i64::MAX, 0, &[]);
-        scan.check_epochs(-1);
+        let mut scan = Scan::new(file, segment_file.len, segment_file.base_offset, Offset::MAX, Offset(0), &[]);
+        scan.check_epochs(LeaderEpoch::UNKNOWN);
         let entry = self.last_index_entry(segment_file)?;
         let mut first_offset = segment_file.base_offset;
         let mut walk = self.new_walk(last, snapshot, epochs.clone());
@@ -98,7 +99,7 @@ impl Recoverer<'_> {
                 _ => return Ok(None),
             }
         }
-        scan.set_verify_from(self.verify_from(i64::MAX, replay_from));
+        scan.set_verify_from(self.verify_from(Offset::MAX, replay_from));
         self.expect_log_end(&mut scan);
         if replay_from < first_offset {
             return Ok(None);
@@ -119,7 +120,7 @@ impl Recoverer<'_> {
 
     /// Returns the offset from which a scan verifies CRCs, which is at most `from`. A replica also verifies the batches
     /// from `replay_from` on, because a corrupt producer ID or sequence number would let a producer write a duplicate.
-    fn verify_from(&self, from: i64, replay_from: i64) -> i64 {
+    fn verify_from(&self, from: Offset, replay_from: Offset) -> Offset {
         if self.options.replica.is_some() { from.min(replay_from) } else { from }
     }
 
@@ -133,7 +134,7 @@ impl Recoverer<'_> {
 
     /// Returns the position and last offset from the final entry of a segment's `.index` file, or `None` if there is no
     /// usable entry.
-    fn last_index_entry(&self, segment_file: SegmentFile) -> Result<Option<(u64, i64)>, OpenError> {
+    fn last_index_entry(&self, segment_file: SegmentFile) -> Result<Option<(u64, Offset)>, OpenError> {
         let path = self.shared.dir.join(crate::names::offset_index(segment_file.base_offset));
         let file = match self.disk().open(&path, OpenMode::Read) {
             Ok(file) => file,
@@ -155,13 +156,13 @@ impl Recoverer<'_> {
     fn walk_all(
         &mut self,
         ranges_known: bool,
-        snapshot: Option<&(i64, ProducerStates)>,
+        snapshot: Option<&(Offset, ProducerStates)>,
         epochs: Option<&EpochCache>,
     ) -> Result<Walk, OpenError> {
         let last = self.listing.segments.len() - 1;
         let from_snapshot = snapshot.map_or(0, |(offset, _)| self.listing.floor(*offset));
         let (dirty, verify_from) = match self.last_shutdown {
-            _ if !ranges_known => (0, 0),
+            _ if !ranges_known => (0, Offset(0)),
             // A segment that ends exactly at the recovery point may have been rolled before its last leader epochs were
             // checkpointed, so it is scanned too.
             LastShutdown::Unclean => {
@@ -176,8 +177,8 @@ impl Recoverer<'_> {
         let follows_unverified = walk.torn.is_some() && walk.end <= verify_from;
         let has_stumbled = follows_unverified || !walk.corrupt_ranges.is_empty() || !walk.trimmed.is_empty();
         let verify_from = if has_stumbled && self.options.replica.is_some() {
-            walk = self.walk(first, 0, snapshot, epochs.cloned().unwrap_or_default())?;
-            0
+            walk = self.walk(first, Offset(0), snapshot, epochs.cloned().unwrap_or_default())?;
+            Offset(0)
         } else {
             verify_from
         };
@@ -196,7 +197,7 @@ impl Recoverer<'_> {
         Ok(walk)
     }
 
-    fn new_walk(&self, first: usize, snapshot: Option<&(i64, ProducerStates)>, epochs: EpochCache) -> Walk {
+    fn new_walk(&self, first: usize, snapshot: Option<&(Offset, ProducerStates)>, epochs: EpochCache) -> Walk {
         let fresh = || ProducerStates::new(self.options.producer_id_expiration_ms);
         Walk {
             first,
@@ -215,20 +216,20 @@ impl Recoverer<'_> {
     fn walk(
         &mut self,
         first: usize,
-        verify_from: i64,
-        snapshot: Option<&(i64, ProducerStates)>,
+        verify_from: Offset,
+        snapshot: Option<&(Offset, ProducerStates)>,
         mut epochs: EpochCache,
     ) -> Result<Walk, OpenError> {
         epochs.truncate_end(self.listing.segments[first].base_offset);
         let mut walk = self.new_walk(first, snapshot, epochs);
-        let replay_from = snapshot.map_or(0, |(offset, _)| *offset);
+        let replay_from = snapshot.map_or(Offset(0), |(offset, _)| *offset);
         let verify_from = self.verify_from(verify_from, replay_from);
-        let mut leader_epoch = -1;
+        let mut leader_epoch = LeaderEpoch::UNKNOWN;
         for at in first..self.listing.segments.len() {
             let segment_file = self.listing.segments[at];
             let next_base = self.listing.segments.get(at + 1).map(|next| next.base_offset);
             let (file, path) = self.open(segment_file)?;
-            let upper = next_base.unwrap_or(i64::MAX);
+            let upper = next_base.unwrap_or(Offset::MAX);
             let mut scan =
                 Scan::new(file, segment_file.len, segment_file.base_offset, upper, verify_from, &self.corrupt_ranges);
             scan.check_epochs(leader_epoch);
@@ -252,9 +253,9 @@ impl Recoverer<'_> {
     fn walk_segment(
         &self,
         at: usize,
-        next_base: Option<i64>,
+        next_base: Option<Offset>,
         scan: &mut Scan,
-        replay_from: i64,
+        replay_from: Offset,
         walk: &mut Walk,
     ) -> io::Result<()> {
         let segment_file = self.listing.segments[at];
@@ -318,7 +319,7 @@ impl Recoverer<'_> {
 
     /// Updates the recovery state `walk` after a segment has been scanned, and detects an offset gap before the next
     /// segment. `expected` is the offset after the segment's last batch.
-    fn finish_segment(&self, at: usize, next_base: Option<i64>, expected: i64, walk: &mut Walk) {
+    fn finish_segment(&self, at: usize, next_base: Option<Offset>, expected: Offset, walk: &mut Walk) {
         let segment_file = self.listing.segments[at];
         let lost = self.ranges_at_end(segment_file, walk).map(|range| range.to_offset).max();
         walk.end = lost.unwrap_or(expected).max(expected);
@@ -335,7 +336,7 @@ impl Recoverer<'_> {
 }
 
 impl Walk {
-    fn apply_batch(&mut self, header: &BatchHeader, replay_from: i64, now_ms: i64) {
+    fn apply_batch(&mut self, header: &BatchHeader, replay_from: Offset, now_ms: i64) {
         if header.base_offset >= replay_from {
             self.producers.update(header, now_ms);
         }

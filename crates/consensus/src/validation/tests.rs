@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use chronik_protocol::rng::Rng;
+use chronik_protocol::types::{LeaderEpoch, Offset};
 use raft::eraftpb::Entry;
 
 use super::*;
@@ -27,8 +28,16 @@ fn engine(id: u64, voters: u64, seed: u64) -> Engine {
         is_valid_entry: |_| true,
         is_valid_snapshot: |_| true,
     };
-    let (vote, members) = (Vote { epoch: -1, ..Vote::default() }, (1..=voters).map(|id| (id, Role::Voter)).collect());
-    let state = RestoredState { vote, applied: -1, members, log_start: 0, prev_epoch: -1, entries: Vec::new() };
+    let (vote, members) =
+        (Vote { epoch: LeaderEpoch::UNKNOWN, ..Vote::default() }, (1..=voters).map(|id| (id, Role::Voter)).collect());
+    let state = RestoredState {
+        vote,
+        applied: Offset::UNKNOWN,
+        members,
+        log_start: Offset(0),
+        prev_epoch: LeaderEpoch::UNKNOWN,
+        entries: Vec::new(),
+    };
     Engine::new(options, state, seed)
 }
 
@@ -47,7 +56,7 @@ fn near(rng: &mut Rng, typical: u64) -> u64 {
 }
 
 fn crafted(rng: &mut Rng, to: u64, vote: Vote) -> Message {
-    let (current, committed) = (term(vote.epoch), vote.commit_end as u64);
+    let (current, committed) = (term(vote.epoch), vote.commit_end.0 as u64);
     let mut message = Message { to, from: rng.below(5), reject: rng.one_in(3), ..Message::default() };
     message.term = if rng.one_in(8) { 0 } else { near(rng, current) };
     [message.log_term, message.commit_term] = [(); 2].map(|()| near(rng, current));
@@ -120,5 +129,5 @@ fn only_repeated_heartbeats_prove_lost_entries() {
         receive(&mut engine, MessageType::MsgHeartbeat, heartbeat)
     });
     assert!(results[..7].iter().all(Result::is_ok), "{results:?}");
-    assert_eq!(results[7], Err(MessageError::LostAcknowledgedEntries { log_end: 9 }));
+    assert_eq!(results[7], Err(MessageError::LostAcknowledgedEntries { log_end: Offset(9) }));
 }

@@ -13,6 +13,7 @@ use chronik_consensus::{
     Snapshot, Vote, WriteBatch,
 };
 use chronik_protocol::rng::Rng;
+use chronik_protocol::types::{LeaderEpoch, Offset};
 
 const STEPS: usize = 6_000;
 pub const ELECTION_TICKS: usize = 10;
@@ -35,15 +36,15 @@ fn change(role: u8, member: MemberId) -> Bytes {
 /// A stand-in for the metadata image: a digest of the entries committed up to `offset`, and the quorum membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct AppliedState {
-    offset: i64,
-    epoch: i32,
+    offset: Offset,
+    epoch: LeaderEpoch,
     digest: u64,
     members: BTreeMap<MemberId, Role>,
 }
 
 impl AppliedState {
     fn new() -> Self {
-        AppliedState { offset: -1, epoch: -1, digest: 0, members: BTreeMap::new() }
+        AppliedState { offset: Offset::UNKNOWN, epoch: LeaderEpoch::UNKNOWN, digest: 0, members: BTreeMap::new() }
     }
 
     fn apply(&mut self, entry: &LogEntry) {
@@ -85,13 +86,13 @@ struct Disk {
     base: AppliedState,
     entries: Vec<LogEntry>,
     /// The log end offset after the last complete write, which is stored apart from the log.
-    recorded_end: i64,
+    recorded_end: Offset,
 }
 
 impl Disk {
     fn empty() -> Self {
-        let vote = Vote { epoch: -1, voted_for: None, commit_end: 0 };
-        Disk { vote, base: AppliedState::new(), entries: Vec::new(), recorded_end: 0 }
+        let vote = Vote { epoch: LeaderEpoch::UNKNOWN, voted_for: None, commit_end: Offset(0) };
+        Disk { vote, base: AppliedState::new(), entries: Vec::new(), recorded_end: Offset(0) }
     }
 
     fn apply_write(&mut self, write: &WriteBatch) {
@@ -119,7 +120,7 @@ impl Disk {
 
     /// Simulates a node's recovery from this disk: applies the log entries below offset `end` that are known to be
     /// committed. Returns the resulting state and the state from which the Raft engine restarts.
-    fn restore(&self, end: i64) -> (AppliedState, RestoredState) {
+    fn restore(&self, end: Offset) -> (AppliedState, RestoredState) {
         let mut state = self.base.clone();
         for entry in self.entries.iter().take_while(|entry| entry.offset < end.min(self.vote.commit_end)) {
             state.apply(entry);
@@ -143,7 +144,7 @@ struct Node {
     engine: Option<Engine>,
     state: AppliedState,
     /// The node's proposals whose result is not yet known, by offset.
-    proposed: BTreeMap<i64, Bytes>,
+    proposed: BTreeMap<Offset, Bytes>,
     writes: VecDeque<WriteBatch>,
     is_active_leader: bool,
     is_removed: bool,
@@ -161,7 +162,7 @@ pub struct Simulation {
     log: Vec<LogEntry>,
     /// The expected state of a node's state machine after it applies each entry of the committed `log`.
     states: Vec<AppliedState>,
-    leaders: BTreeMap<i32, MemberId>,
+    leaders: BTreeMap<LeaderEpoch, MemberId>,
     /// Pending linearizable reads by ID, each with the number of log entries that were committed when it was requested.
     reads: BTreeMap<u64, usize>,
     proposed: u64,
@@ -180,10 +181,10 @@ impl Simulation {
     pub fn new(seed: u64) -> Self {
         let first = AppliedState::new();
         // Each of the three initial voters was added by a log entry, and every node starts with all three entries.
-        let entry = |id: u64| LogEntry { offset: id as i64 - 1, epoch: 0, value: change(2, id) };
+        let entry = |id: u64| LogEntry { offset: Offset(id as i64 - 1), epoch: LeaderEpoch(0), value: change(2, id) };
         let entries: Vec<_> = (1..=3).map(entry).collect();
-        let vote = Vote { epoch: 0, voted_for: None, commit_end: 3 };
-        let disk = Disk { vote, base: first.clone(), entries: entries.clone(), recorded_end: 3 };
+        let vote = Vote { epoch: LeaderEpoch(0), voted_for: None, commit_end: Offset(3) };
+        let disk = Disk { vote, base: first.clone(), entries: entries.clone(), recorded_end: Offset(3) };
         let mut sim = Simulation {
             vote_crash_one_in: 2 + 50 * (seed % 4) as usize,
             rng: Cell::new(Rng(seed)),
@@ -340,7 +341,7 @@ impl Simulation {
             if node.proposed.remove(&entry.offset).is_some_and(|proposed| proposed != entry.value) {
                 return Err(format!("node {id} treated {entry:?} as the commit of a different entry that it proposed"));
             }
-            let offset = entry.offset as usize;
+            let offset = entry.offset.0 as usize;
             match self.log.get(offset) {
                 None if offset == self.log.len() => {
                     self.log.push(entry.clone());
@@ -365,7 +366,7 @@ impl Simulation {
         let node = &mut self.nodes[at];
         let leadership = node.engine.as_ref().expect("the node is running").leadership();
         if leadership.is_active_leader && !node.is_active_leader {
-            let unapplied = self.log.iter().skip((node.state.offset + 1) as usize);
+            let unapplied = self.log.iter().skip((node.state.offset + 1).0 as usize);
             if unapplied.clone().any(|entry| entry.epoch != leadership.epoch) {
                 return Err(format!(
                     "node {id} became the active leader without applying all entries committed in earlier epochs"
@@ -381,7 +382,8 @@ impl Simulation {
         }
         let node = &mut self.nodes[at];
         node.is_active_leader = leadership.is_active_leader;
-        if node.state.offset >= 0 && node.id <= node.state.offset as u64 + 1 && !node.state.members.contains_key(&id) {
+        if node.state.offset >= 0 && node.id <= node.state.offset.0 as u64 + 1 && !node.state.members.contains_key(&id)
+        {
             (node.engine, node.is_removed) = (None, true);
             node.writes.clear();
             self.record(format_args!("node {id} was removed from the quorum"));
@@ -437,7 +439,7 @@ impl Simulation {
             if let Some(entries) = old_log {
                 node.disk.entries = entries;
             }
-            if self.states.get(snapshot.offset as usize) != Some(&node.state) {
+            if self.states.get(snapshot.offset.0 as usize) != Some(&node.state) {
                 return Err(format!("node {} installed {snapshot:?}, which differs from the committed state", node.id));
             }
             self.snapshots += 1;
@@ -502,7 +504,7 @@ impl Simulation {
                 .map_err(|e| format!("a proposal at the log end offset was rejected: {e}"))?;
             end = log_end;
         }
-        node.proposed.extend((end..).zip(values.iter().cloned()));
+        node.proposed.extend(end.onward().zip(values.iter().cloned()));
         self.process_effects(at)
     }
 
@@ -522,7 +524,7 @@ impl Simulation {
         let (leader, members) = (node.id, node.state.members());
         let engine = node.engine.as_mut().expect("the leader is running");
         let epoch = engine.leadership().epoch;
-        let Err(ProposalRejected::Stale(end)) = engine.propose(epoch, -5, &[]) else { return Ok(()) };
+        let Err(ProposalRejected::Stale(end)) = engine.propose(epoch, Offset(-5), &[]) else { return Ok(()) };
         let progress: BTreeMap<_, _> = engine
             .progress()
             .into_iter()
@@ -536,8 +538,8 @@ impl Simulation {
                 Some(value) => value,
                 None => return Ok(()),
             },
-            Role::Observer if progress.get(&member).is_some_and(|log_end| log_end + 20 > end) => change(2, member),
-            _ if members.len() < MAX_MEMBERS && self.next_random().is_multiple_of(2) => change(1, end as u64 + 1),
+            Role::Observer if progress.get(&member).is_some_and(|log_end| *log_end + 20 > end) => change(2, member),
+            _ if members.len() < MAX_MEMBERS && self.next_random().is_multiple_of(2) => change(1, end.0 as u64 + 1),
             Role::Voter if member != leader && voters > 3 && self.next_random().is_multiple_of(2) => change(1, member),
             _ if member != leader && (role == Role::Observer || voters > 3) => change(0, member),
             _ => return Ok(()),
@@ -597,7 +599,7 @@ impl Simulation {
         let mut writes = std::mem::take(&mut node.writes).into_iter();
         writes.by_ref().take(complete_writes).for_each(|write| node.disk.apply_write(&write));
         if let Some(write) = writes.next().filter(|write| write.snapshot.is_none()) {
-            node.disk.recorded_end = node.disk.recorded_end.min(write.first_changed_offset().unwrap_or(i64::MAX));
+            node.disk.recorded_end = node.disk.recorded_end.min(write.first_changed_offset().unwrap_or(Offset::MAX));
             node.disk.append_entries(&write.entries[..torn_entries.min(write.entries.len())]);
         }
         node.engine = None;
@@ -616,7 +618,7 @@ impl Simulation {
         }
         // The node may restart from an outdated state machine. The Raft engine then returns the committed entries again
         // so that they are reapplied.
-        let (state, restored) = node.disk.restore(restore_end as i64);
+        let (state, restored) = node.disk.restore(Offset(restore_end as i64));
         let options = EngineOptions {
             id: node.id,
             election_ticks: ELECTION_TICKS,

@@ -3,6 +3,7 @@
 
 use chronik_metadata::record::ClassicMembership;
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::types::PartitionId;
 
 use super::embedded::{self, EmbeddedSubscription, PartitionsByName};
 use super::member::{Member, MemberState, Subscription};
@@ -278,7 +279,7 @@ impl Member {
 /// Converts an assignment from topic names to topic IDs, omitting topics that no longer exist.
 pub(super) fn to_topic_ids(view: &BrokerView, named: &PartitionsByName) -> Assignment {
     let resolve = |(name, partitions): (&String, &_)| {
-        let partitions: &std::collections::BTreeSet<i32> = partitions;
+        let partitions: &std::collections::BTreeSet<PartitionId> = partitions;
         Some((view.topics.topic(name)?.id, partitions.clone()))
     };
     named.iter().filter_map(resolve).collect()
@@ -286,7 +287,8 @@ pub(super) fn to_topic_ids(view: &BrokerView, named: &PartitionsByName) -> Assig
 
 /// Returns the assignment with `epoch` recorded as the member epoch in which each partition was assigned.
 pub(super) fn with_assignment_epoch(epoch: i32, assignment: &Assignment) -> AssignmentWithEpochs {
-    let with_epoch =
-        |partitions: &std::collections::BTreeSet<i32>| partitions.iter().map(|partition| (*partition, epoch)).collect();
+    let with_epoch = |partitions: &std::collections::BTreeSet<PartitionId>| {
+        partitions.iter().map(|partition| (*partition, epoch)).collect()
+    };
     assignment.iter().map(|(topic_id, partitions)| (*topic_id, with_epoch(partitions))).collect()
 }

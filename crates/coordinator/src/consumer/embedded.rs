@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use chronik_protocol::types::PartitionId;
 
 /// The latest known subscription version. Newer versions are parsed as this one.
 const LAST_VERSION: i16 = 3;
@@ -15,7 +16,7 @@ const FIRST_WITH_GENERATION: i16 = 2;
 const FIRST_WITH_RACK: i16 = 3;
 
 /// Partition numbers by topic name.
-pub(super) type PartitionsByName = BTreeMap<String, BTreeSet<i32>>;
+pub(super) type PartitionsByName = BTreeMap<String, BTreeSet<PartitionId>>;
 
 /// A classic consumer's subscription. On the wire, integers are big-endian, arrays have a 4-byte count and strings have
 /// a 2-byte length.
@@ -65,7 +66,7 @@ pub(super) fn encode_assignment(version: i16, named: &PartitionsByName) -> Bytes
         out.put_i16(name.len() as i16);
         out.put_slice(name.as_bytes());
         out.put_i32(partitions.len() as i32);
-        partitions.iter().for_each(|partition| out.put_i32(*partition));
+        partitions.iter().for_each(|partition| out.put_i32(partition.0));
     }
     // A length of -1 encodes null user data.
     out.put_i32(-1);
@@ -126,7 +127,8 @@ impl<'a> Reader<'a> {
         let mut named = PartitionsByName::new();
         for _ in 0..self.count()? {
             let name = self.text()?;
-            let partitions = (0..self.count()?).map(|_| self.i32()).collect::<Option<BTreeSet<i32>>>()?;
+            let partitions =
+                (0..self.count()?).map(|_| self.i32().map(PartitionId)).collect::<Option<BTreeSet<PartitionId>>>()?;
             named.entry(name).or_default().extend(partitions);
         }
         Some(named)
@@ -144,7 +146,7 @@ mod tests {
         assert_eq!((read.version, read.topics.len(), read.owned.len()), (0, 1, 0));
         let v3 = b"\0\x03\0\0\0\x01\0\x01t\0\0\0\x01x\0\0\0\x01\0\x01t\0\0\0\x02\0\0\0\0\0\0\0\x04\0\0\0\x07\0\x01r";
         let read = parse_subscription(v3).expect("v3 subscription should parse");
-        assert_eq!(read.owned, PartitionsByName::from([("t".to_owned(), BTreeSet::from([0, 4]))]));
+        assert_eq!(read.owned, PartitionsByName::from([("t".to_owned(), BTreeSet::from([0, 4].map(PartitionId)))]));
         assert_eq!(read.rack_id.as_deref(), Some("r"));
         for len in 0..v3.len() {
             assert_eq!(
@@ -157,8 +159,10 @@ mod tests {
 
     #[test]
     fn assignment_round_trips() {
-        let named =
-            PartitionsByName::from([("t".to_owned(), BTreeSet::from([0, 4])), ("u".to_owned(), BTreeSet::new())]);
+        let named = PartitionsByName::from([
+            ("t".to_owned(), BTreeSet::from([0, 4].map(PartitionId))),
+            ("u".to_owned(), BTreeSet::new()),
+        ]);
         let bytes = encode_assignment(1, &named);
         assert_eq!(&bytes[..9], b"\0\x01\0\0\0\x02\0\x01t");
         assert_eq!(parse_assignment(&bytes), Some(named));

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_metadata::record::ClassicMembership;
+use chronik_protocol::types::PartitionId;
 
 use super::{Assignment, AssignmentWithEpochs};
 use crate::memory::{protocol_bytes, string_bytes};
@@ -110,7 +111,7 @@ impl Member {
 
     /// Returns the epoch in which a partition was assigned to the member, or `None` if it is neither assigned nor
     /// pending revocation.
-    pub fn assignment_epoch(&self, topic_id: super::TopicId, partition: super::PartitionId) -> Option<i32> {
+    pub fn assignment_epoch(&self, topic_id: super::TopicId, partition: PartitionId) -> Option<i32> {
         let lookup = |owned: &AssignmentWithEpochs| owned.get(&topic_id)?.get(&partition).copied();
         lookup(&self.assigned).or_else(|| lookup(&self.revoking))
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use chronik_metadata::image;
 use chronik_metadata::record::{ConsumerGroupRecord, ConsumerMember, ConsumerTarget, OwnedPartitions, TopicPartitions};
 use chronik_metadata::request::StoreConsumerGroup;
+use chronik_protocol::types::PartitionId;
 
 use super::member::{Member, Subscription};
 use super::target::target_bytes;
@@ -136,19 +137,20 @@ fn target_to_store(target: &Assignment) -> Vec<TopicPartitions> {
     topics
         .map(|(id, partitions)| TopicPartitions {
             topic_id: (*id).into(),
-            partitions: partitions.iter().copied().collect(),
+            partitions: partitions.iter().map(|partition| partition.0).collect(),
         })
         .collect()
 }
 
 fn restored_target(target: &ConsumerTarget) -> Assignment {
-    target.topics.iter().map(|topic| (topic.topic_id.uuid(), topic.partitions.iter().copied().collect())).collect()
+    let partitions = |topic: &TopicPartitions| topic.partitions.iter().copied().map(PartitionId).collect();
+    target.topics.iter().map(|topic| (topic.topic_id.uuid(), partitions(topic))).collect()
 }
 
 fn owned_to_store(owned: &AssignmentWithEpochs) -> Vec<OwnedPartitions> {
-    let topic = |(topic_id, partitions): (_, &BTreeMap<_, _>)| OwnedPartitions {
+    let topic = |(topic_id, partitions): (_, &BTreeMap<PartitionId, _>)| OwnedPartitions {
         topic_id,
-        partitions: partitions.keys().copied().collect(),
+        partitions: partitions.keys().map(|partition| partition.0).collect(),
         epochs: partitions.values().copied().collect(),
     };
     owned.iter().map(|(topic_id, partitions)| topic(((*topic_id).into(), partitions))).collect()
@@ -156,7 +158,7 @@ fn owned_to_store(owned: &AssignmentWithEpochs) -> Vec<OwnedPartitions> {
 
 fn restored_owned(owned: &[OwnedPartitions]) -> AssignmentWithEpochs {
     let topic = |topic: &OwnedPartitions| {
-        let partitions = topic.partitions.iter().copied().zip(topic.epochs.iter().copied());
+        let partitions = topic.partitions.iter().copied().map(PartitionId).zip(topic.epochs.iter().copied());
         (topic.topic_id.uuid(), partitions.collect())
     };
     owned.iter().map(topic).collect()

@@ -2,6 +2,7 @@
 
 use chronik_coordinator::{CommitScope, Heartbeat, MemberTimeout};
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::types::LeaderEpoch;
 
 use crate::consumer_fixture::*;
 
@@ -506,7 +507,7 @@ fn stored_regex_is_not_evaluated_when_the_group_is_loaded() {
     stabilize(&mut fixture, &mut [&mut a]);
     let mut member = fixture.stored().members().next().expect("member should be stored").clone();
     member.subscribed_regex = Some("(a{1000}){1000}".into());
-    fixture.disk.apply(fixture.disk.offset() + 1, 0, &[chronik_metadata::Record::ConsumerMember(member)]);
+    fixture.disk.apply(fixture.disk.offset() + 1, LeaderEpoch(0), &[chronik_metadata::Record::ConsumerMember(member)]);
     fixture.restart();
     assert_eq!(fixture.group.subscribed_topics().into_iter().collect::<Vec<_>>(), ["t"]);
     fixture.heartbeat(a.minimal_request()).expect("the first heartbeat should start the resolution");

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_coordinator::{Assignment, ConsumerGroupError, Heartbeat, HeartbeatResult, LeavingMember};
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::rng::Rng;
-use chronik_protocol::types::TopicId;
+use chronik_protocol::types::{PartitionId, TopicId};
 
 use crate::consumer_fixture::classic::ClassicClient;
 use crate::consumer_fixture::*;
@@ -232,7 +232,7 @@ impl History {
         let mut kept = Assignment::new();
         for (topic_id, partitions) in &member.client.owned {
             let assigned = assignment.get(topic_id);
-            let both: BTreeSet<i32> = partitions
+            let both: BTreeSet<PartitionId> = partitions
                 .iter()
                 .copied()
                 .filter(|partition| assigned.is_some_and(|assigned| assigned.contains(partition)))
@@ -353,13 +353,13 @@ impl History {
             let by_classic = self.classic_members.iter().any(|classic| classic.client.topics.contains(name));
             let subscribed = by_classic || self.members.iter().any(|member| subscribes(&member.client));
             for partition in 0..topic.partitions {
-                assert_eq!(consumed.contains(&(topic.id, partition)), subscribed, "{name}-{partition}");
+                assert_eq!(consumed.contains(&(topic.id, PartitionId(partition))), subscribed, "{name}-{partition}");
             }
         }
     }
 }
 
-fn topic_partitions(assignment: &Assignment) -> impl Iterator<Item = (TopicId, i32)> {
+fn topic_partitions(assignment: &Assignment) -> impl Iterator<Item = (TopicId, PartitionId)> {
     assignment.iter().flat_map(|(topic_id, partitions)| partitions.iter().map(|partition| (*topic_id, *partition)))
 }
 

@@ -6,6 +6,7 @@ use chronik_coordinator::{
 };
 use chronik_metadata::record::{GroupMember, GroupRecord};
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::types::PartitionId;
 
 use crate::consumer_fixture::classic::*;
 use crate::consumer_fixture::*;
@@ -21,7 +22,9 @@ const GENERATION: i32 = 7;
 /// Creates a stable classic group in which `a` and `b` share the four partitions of topic `t`.
 fn classic_pair() -> (ConsumerFixture, ClassicGroup, ClassicClient, ClassicClient) {
     let fixture = ConsumerFixture::new(&[("t", 4)]);
-    let half = |partitions: std::ops::Range<i32>| PartitionsByName::from([("t".to_owned(), partitions.collect())]);
+    let half = |partitions: std::ops::Range<i32>| {
+        PartitionsByName::from([("t".to_owned(), partitions.map(PartitionId).collect())])
+    };
     let clients = [("a", half(0..2)), ("b", half(2..4))].map(|(name, owned)| ClassicClient {
         generation: GENERATION,
         owned: fixture.by_id(&owned),
@@ -317,7 +320,7 @@ fn static_member_downgrade_causes_no_rebalance() {
     assert_eq!((classic.state(), classic.generation()), (ClassicState::Stable, joined.generation));
     assert_eq!(classic.heartbeat(fixture.now_ms, "s", Some("i"), joined.generation), Ok(()));
     let stored = out.store.expect("group should be stored");
-    let all = PartitionsByName::from([("t".to_owned(), (0..4).collect())]);
+    let all = PartitionsByName::from([("t".to_owned(), PartitionId::range(4).collect())]);
     assert_eq!(stored.members[0].assignment, assignment_bytes(&all), "the assignment should be unchanged");
 }
 

@@ -54,17 +54,17 @@ impl EntryBuilder<'_> {
             Some(existing) if !existing.fenced && !is_standalone => {
                 return Err(RegisterBrokerError::Duplicate(existing.id));
             }
-            _ => (self.offset, !is_local, self.offset),
+            _ => (self.offset.0, !is_local, self.offset),
         };
         self.try_add(vec![Record::RegisterBroker(record::RegisterBroker {
-            broker_id: request.broker_id,
+            broker_id: request.broker_id.0,
             broker_epoch,
             incarnation_id: request.incarnation_id.into(),
             endpoints: request.endpoints,
             rack: request.rack,
             fenced,
             registered_ms: self.now_ms,
-            state_change_offset,
+            state_change_offset: state_change_offset.0,
         })])?;
         Ok(RegisteredBroker { broker_epoch, keeps_time: true })
     }
@@ -74,7 +74,7 @@ impl EntryBuilder<'_> {
         let broker_id = request.broker_id;
         let broker = self.image.broker(broker_id);
         // A node that joined the quorum but never registered has only a quorum membership to remove.
-        let member = self.image.quorum().find(|member| member.node_id == broker_id);
+        let member = self.image.quorum().find(|member| member.node_id() == broker_id);
         if broker.is_none() && member.is_none() {
             return Err(UnregisterBrokerError::Unknown(broker_id));
         }
@@ -89,8 +89,9 @@ impl EntryBuilder<'_> {
             return Err(UnregisterBrokerError::NotFenced(broker_id));
         }
         let member_removal = member.map(|member| self.remove_member(member)).transpose()?;
-        let unregistered = broker
-            .map(|broker| Record::UnregisterBroker(record::UnregisterBroker { broker_id, broker_epoch: broker.epoch }));
+        let unregistered = broker.map(|broker| {
+            Record::UnregisterBroker(record::UnregisterBroker { broker_id: broker_id.0, broker_epoch: broker.epoch })
+        });
         Ok(self.try_add(member_removal.into_iter().chain(unregistered).collect())?)
     }
 
@@ -100,14 +101,18 @@ impl EntryBuilder<'_> {
     pub(super) fn drain_change_record(&self, resource: &ConfigResource, configs: &Configs) -> Option<Record> {
         let ConfigResource::Broker(Some(id)) = resource else { return None };
         let broker = self.image.broker(*id).filter(|broker| broker.is_drained != has_drain(configs))?;
-        Some(Record::RegisterBroker(record::RegisterBroker { state_change_offset: self.offset, ..broker.into() }))
+        Some(Record::RegisterBroker(record::RegisterBroker { state_change_offset: self.offset.0, ..broker.into() }))
     }
 
     /// Returns the records that fence `brokers`, or unfence them if `fenced` is false.
     pub(super) fn fencing_records(&self, brokers: &[BrokerId], fenced: bool) -> Vec<Record> {
         let registered = brokers.iter().filter_map(|id| self.image.broker(*id));
         let record = |broker: &Broker| {
-            Record::RegisterBroker(record::RegisterBroker { fenced, state_change_offset: self.offset, ..broker.into() })
+            Record::RegisterBroker(record::RegisterBroker {
+                fenced,
+                state_change_offset: self.offset.0,
+                ..broker.into()
+            })
         };
         registered.map(record).collect()
     }

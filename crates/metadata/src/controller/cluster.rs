@@ -29,7 +29,7 @@ impl EntryBuilder<'_> {
             _ => {}
         }
         records.push(Record::ControllerElected(ControllerElected {
-            controller_id: request.node_id,
+            controller_id: request.node_id.0,
             elected_ms: self.now_ms,
         }));
         self.add_unchecked(records);

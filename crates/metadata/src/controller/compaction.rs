@@ -52,9 +52,9 @@ impl EntryBuilder<'_> {
             if std::mem::replace(epoch, partition_epoch) != partition_epoch {
                 offsets.clear();
             }
-            offsets.resize(replicas.len(), 0);
+            offsets.resize(replicas.len(), Offset(0));
             offsets[position] = offsets[position].max(offset);
-            let lowest = offsets.iter().copied().min().unwrap_or(0);
+            let lowest = offsets.iter().copied().min().unwrap_or(Offset(0));
             let bound = RemovalBound { leader_epoch: partition.leader_epoch, offset: lowest };
             if lowest > 0 && Some(bound) > self.image.removal_bound(key) {
                 self.try_add(vec![bound.record(key)])?;

@@ -60,7 +60,11 @@ impl EntryBuilder<'_> {
     /// Returns the first candidate that is not shutting down, low on disk space or marked with `broker.drain=true`, or
     /// else the first candidate. Returns -1 if there are no candidates.
     pub(super) fn elect_leader(&self, mut candidates: impl Iterator<Item = BrokerId> + Clone) -> BrokerId {
-        candidates.clone().find(|id| !self.should_avoid_leading(*id)).or_else(|| candidates.next()).unwrap_or(-1)
+        candidates
+            .clone()
+            .find(|id| !self.should_avoid_leading(*id))
+            .or_else(|| candidates.next())
+            .unwrap_or(BrokerId::NONE)
     }
 
     /// Returns whether a broker should lead partitions only as a last resort, because it has `broker.drain=true`, is
@@ -118,17 +122,17 @@ impl EntryBuilder<'_> {
         let before = partition.replicas();
         let replicas_changed =
             before.iter().any(|id| !replicas.contains(id)) || replicas.iter().any(|id| !before.contains(id));
-        let changed = |before: &[BrokerId], ids: Vec<BrokerId>| (ids != before).then_some(BrokerList { ids });
+        let changed = |before: &[BrokerId], ids: Vec<BrokerId>| (ids != before).then(|| BrokerList::new(&ids));
         Record::PartitionChange(PartitionChange {
             topic_id: topic.id.into(),
-            partition: index,
+            partition: index.0,
             replicas: changed(partition.replicas(), replicas),
-            isr: Some(BrokerList { ids: isr }),
+            isr: Some(BrokerList::new(&isr)),
             elr: changed(partition.elr(), elr),
             adding: changed(partition.adding(), adding),
             removing: changed(partition.removing(), removing),
-            leader: leader_changed.then_some(leader),
-            leader_epoch: (leader_changed || replicas_changed).then(|| partition.leader_epoch.saturating_add(1)),
+            leader: leader_changed.then_some(leader.0),
+            leader_epoch: (leader_changed || replicas_changed).then(|| partition.leader_epoch.saturating_add(1).0),
             partition_epoch: Some(partition.partition_epoch + 1),
             ..PartitionChange::default()
         })
@@ -150,7 +154,7 @@ impl EntryBuilder<'_> {
         let max_bytes = self.max_batch_bytes();
         let (mut records, mut bytes) = (Vec::new(), 0);
         for topic in self.image.topics() {
-            for (index, partition) in (0..).zip(topic.partitions()) {
+            for (index, partition) in topic.indexed_partitions() {
                 let isr = updated_isr(partition, &unfenced);
                 let needs_change = || {
                     can_move_leader(partition)
@@ -182,7 +186,7 @@ impl EntryBuilder<'_> {
     pub(super) fn isr_removal_records(&self, node_id: BrokerId, has_records: bool) -> Vec<Record> {
         let (mut records, mut bytes) = (Vec::new(), 0);
         for topic in self.image.topics() {
-            for (index, partition) in (0..).zip(topic.partitions()) {
+            for (index, partition) in topic.indexed_partitions() {
                 let is_complete_and_live = |id| partition.is_in_isr_or_elr(id) && self.is_serving(id);
                 let is_alternative = |id: &BrokerId| *id != node_id && (!has_records || is_complete_and_live(*id));
                 if !partition.replicas().iter().any(is_alternative) || !partition.is_in_isr_or_elr(node_id) {
@@ -214,11 +218,11 @@ impl EntryBuilder<'_> {
         let in_order = partition.replicas().iter().copied();
         Record::PartitionChange(PartitionChange {
             topic_id: topic_id.into(),
-            partition: index,
-            leader: is_leader.then(|| self.elect_leader(in_order.filter(|id| isr.contains(id)))),
-            isr: Some(BrokerList { ids: isr }),
-            elr: Some(BrokerList { ids: without_broker(partition.elr()) }),
-            leader_epoch: is_leader.then(|| partition.leader_epoch.saturating_add(1)),
+            partition: index.0,
+            leader: is_leader.then(|| self.elect_leader(in_order.filter(|id| isr.contains(id))).0),
+            isr: Some(BrokerList::new(&isr)),
+            elr: Some(BrokerList::new(&without_broker(partition.elr()))),
+            leader_epoch: is_leader.then(|| partition.leader_epoch.saturating_add(1).0),
             partition_epoch: Some(partition.partition_epoch + 1),
             ..PartitionChange::default()
         })
@@ -255,7 +259,7 @@ impl EntryBuilder<'_> {
                 _ => configured_min_isr(configs).or_else(|| configured_min_isr(self.image.broker_configs(None))),
             };
             let min = min.unwrap_or(DEFAULT_MIN_ISR);
-            for (index, partition) in (0..).zip(topic.partitions()) {
+            for (index, partition) in topic.indexed_partitions() {
                 if !partition.elr().is_empty()
                     && meets_min_isr(partition.replication_factor(), partition.isr().len(), min)
                 {

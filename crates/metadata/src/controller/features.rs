@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use chronik_protocol::types::BrokerId;
+
 use super::EntryBuilder;
 use crate::error::{FeatureUpdateError, UpdateFeaturesError};
 use crate::features::feature;
@@ -31,7 +33,7 @@ impl EntryBuilder<'_> {
         if update.level < 0 {
             return Err(FeatureUpdateError::Negative);
         }
-        let controller = self.image.controller().unwrap_or(-1);
+        let controller = self.image.controller().unwrap_or(BrokerId::NONE);
         let Some(definition) = feature(&update.feature) else {
             // As in Kafka, level 0 of an unknown feature passes the range check and is then reported as not found.
             return Err(match update.level {

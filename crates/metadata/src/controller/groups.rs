@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use chronik_protocol::types::PartitionId;
+
 use super::EntryBuilder;
 use crate::error::GroupError;
 use crate::image::{CommittedOffset, Group, group_bytes, offset_bytes};
@@ -50,16 +52,16 @@ impl EntryBuilder<'_> {
             topics.into_iter().filter(|(topic_id, _)| self.image.topic_by_id(*topic_id).is_some())
         {
             let partitions = offsets.into_iter().map(|new| PartitionOffset {
-                partition: new.partition,
-                offset: new.offset,
-                leader_epoch: (new.leader_epoch >= 0).then_some(new.leader_epoch),
+                partition: new.partition.0,
+                offset: new.offset.0,
+                leader_epoch: (new.leader_epoch >= 0).then_some(new.leader_epoch.0),
                 metadata: new.metadata,
                 committed_ms: self.now_ms,
                 expires_ms: retention_ms.map(|retention_ms| self.now_ms.saturating_add(retention_ms)),
             });
             let partitions: Vec<_> = partitions.collect();
             for new in &partitions {
-                let old = stored.and_then(|group| group.offset(topic_id, new.partition));
+                let old = stored.and_then(|group| group.offset(topic_id, PartitionId(new.partition)));
                 added += u64::from(old.is_none());
                 may_grow |= old.is_none_or(|old| offset_bytes(old.metadata()) < offset_bytes(&new.metadata));
             }
@@ -86,7 +88,8 @@ impl EntryBuilder<'_> {
             let topic_id = topic.topic_id.uuid();
             sizes.extend(topic.partitions.iter().map(|new| ((topic_id, new.partition), offset_bytes(&new.metadata))));
         }
-        let replaced = sizes.keys().filter_map(|(topic_id, partition)| stored?.offset(*topic_id, *partition));
+        let replaced =
+            sizes.keys().filter_map(|(topic_id, partition)| stored?.offset(*topic_id, PartitionId(*partition)));
         let replaced: u64 = replaced.map(|old| offset_bytes(old.metadata())).sum();
         let Some(growth) = sizes.values().sum::<u64>().checked_sub(replaced).filter(|bytes| *bytes > 0) else {
             return Ok(());
@@ -135,7 +138,9 @@ impl EntryBuilder<'_> {
             let should_remove = |committed: &CommittedOffset| committed.committed_ms <= committed_until_ms;
             topic.partitions.sort_unstable();
             topic.partitions.dedup();
-            topic.partitions.retain(|partition| group.offset(topic_id, *partition).is_some_and(should_remove));
+            topic
+                .partitions
+                .retain(|partition| group.offset(topic_id, PartitionId(*partition)).is_some_and(should_remove));
         }
         topics.retain(|topic| !topic.partitions.is_empty());
         if topics.is_empty() {

@@ -17,8 +17,8 @@ impl ChangedPartitions {
     pub(super) fn before(image: &Image, records: &[Record]) -> Self {
         let changed = records.iter().filter_map(|record| {
             let (topic_id, index) = match record {
-                Record::Partition(record) => (record.topic_id.uuid(), record.partition),
-                Record::PartitionChange(record) => (record.topic_id.uuid(), record.partition),
+                Record::Partition(record) => (record.topic_id.uuid(), PartitionId(record.partition)),
+                Record::PartitionChange(record) => (record.topic_id.uuid(), PartitionId(record.partition)),
                 _ => return None,
             };
             Some((topic_id, index, image.partition(topic_id, index).cloned()))
@@ -80,13 +80,22 @@ fn first_violated(rules: [(bool, &'static str); 5]) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    use chronik_protocol::types::Offset;
+
     use super::*;
     use crate::image::Interner;
 
     /// Returns a partition with the replicas 1, 2 and 3 and the given leader epoch and partition epoch.
-    fn partition(leader: BrokerId, isr: &[BrokerId], elr: &[BrokerId], epochs: (i32, i32)) -> Partition {
-        let replica_lists = Interner::default().intern([&[1, 2, 3], isr, elr, &[], &[]]);
-        Partition { replica_lists, log_start_offset: 0, leader, leader_epoch: epochs.0, partition_epoch: epochs.1 }
+    fn partition(leader: i32, isr: &[i32], elr: &[i32], epochs: (i32, i32)) -> Partition {
+        let (leader, [isr, elr]) = (BrokerId(leader), [isr, elr].map(BrokerId::from_integers));
+        let replica_lists = Interner::default().intern([&[1, 2, 3].map(BrokerId), &isr, &elr, &[], &[]]);
+        Partition {
+            replica_lists,
+            log_start_offset: Offset(0),
+            leader,
+            leader_epoch: LeaderEpoch(epochs.0),
+            partition_epoch: epochs.1,
+        }
     }
 
     #[test]

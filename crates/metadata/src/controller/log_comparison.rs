@@ -159,6 +159,8 @@ fn choose_unclean(replicas: &[Replica], candidates: &[Candidate<'_>], rules: &El
 
 #[cfg(test)]
 mod tests {
+    use chronik_protocol::types::{LeaderEpoch, Offset};
+
     use super::ElectionKind::{Unclean, Unverified, Verified};
     use super::*;
     use crate::request::LogTrust::{Crashed, CrashedAsync, Incomplete, Trusted};
@@ -166,12 +168,16 @@ mod tests {
     const TIMEOUT_MS: u64 = 30_000;
     /// An ELR member whose broker is down.
     const ABSENT: Replica =
-        Replica { id: 0, is_in_elr: true, is_running: false, can_lead: false, is_avoided: false, log: None };
+        Replica { id: BrokerId(0), is_in_elr: true, is_running: false, can_lead: false, is_avoided: false, log: None };
     /// An ELR member whose broker is running but has not reported.
     const SILENT: Replica = Replica { is_running: true, ..ABSENT };
 
     fn member(trust: LogTrust, last_epoch: i32, end_offset: i64) -> Replica {
-        Replica { can_lead: true, log: Some(LogSummary { trust, last_epoch, end_offset }), ..SILENT }
+        Replica {
+            can_lead: true,
+            log: Some(LogSummary { trust, last_epoch: LeaderEpoch(last_epoch), end_offset: Offset(end_offset) }),
+            ..SILENT
+        }
     }
 
     fn outside(replica: Replica) -> Replica {
@@ -180,7 +186,7 @@ mod tests {
 
     /// Returns the leader, the kind of election and the delay for replicas with the IDs 1, 2 and 3.
     fn outcome(allows_unclean: bool, mut replicas: [Replica; 3]) -> (BrokerId, ElectionKind, Option<u64>) {
-        (1..).zip(&mut replicas).for_each(|(id, replica)| replica.id = id);
+        (1..).zip(&mut replicas).for_each(|(id, replica)| replica.id = BrokerId(id));
         let rules = ElectionRules { min_insync_replicas: 2, timeout_ms: Some(TIMEOUT_MS), allows_unclean };
         let choice = choose(&replicas, &rules).expect("a replica has reported");
         (choice.leader, choice.kind, choice.delay_ms)
@@ -189,58 +195,64 @@ mod tests {
     #[test]
     fn most_complete_crashed_member_wins_and_ties_follow_the_assignment() {
         let [short, full] = [10, 100].map(|end_offset| move || member(Crashed, 5, end_offset));
-        assert_eq!(outcome(false, [short(), full(), full()]), (2, Verified, Some(0)));
+        assert_eq!(outcome(false, [short(), full(), full()]), (BrokerId(2), Verified, Some(0)));
         assert_eq!(outcome(false, [short(), Replica { is_avoided: true, ..full() }, full()]).0, 3);
-        assert_eq!(outcome(false, [member(Crashed, 4, 200), full(), ABSENT]), (2, Verified, Some(0)));
-        assert_eq!(outcome(false, [short(), full(), SILENT]), (2, Verified, Some(REPORT_TIMEOUT_MS)));
+        assert_eq!(outcome(false, [member(Crashed, 4, 200), full(), ABSENT]), (BrokerId(2), Verified, Some(0)));
+        assert_eq!(outcome(false, [short(), full(), SILENT]), (BrokerId(2), Verified, Some(REPORT_TIMEOUT_MS)));
     }
 
     #[test]
     fn too_few_crashed_members_wait_for_the_timeout() {
-        let unverified = (1, Unverified, Some(TIMEOUT_MS));
+        let unverified = (BrokerId(1), Unverified, Some(TIMEOUT_MS));
         assert_eq!(outcome(false, [member(Crashed, 5, 10), ABSENT, SILENT]), unverified);
         assert_eq!(outcome(false, [member(Crashed, 5, 10), member(Incomplete, 5, 99), ABSENT]), unverified);
         assert_eq!(outcome(false, [member(CrashedAsync, 5, 10), member(CrashedAsync, 5, 9), ABSENT]), unverified);
         let fenced = Replica { can_lead: false, ..member(Trusted, 5, 100) };
         assert_eq!(outcome(false, [member(Crashed, 5, 10), fenced, outside(ABSENT)]), unverified);
-        assert_eq!(outcome(true, [member(Crashed, 5, 10), ABSENT, ABSENT]), (1, Unverified, Some(0)));
+        assert_eq!(outcome(true, [member(Crashed, 5, 10), ABSENT, ABSENT]), (BrokerId(1), Unverified, Some(0)));
     }
 
     #[test]
     fn trusted_member_loses_only_to_a_member_with_all_of_its_records() {
         let trusted = || member(Trusted, 5, 100);
-        assert_eq!(outcome(false, [member(Crashed, 6, 50), trusted(), ABSENT]), (2, Verified, Some(0)));
+        assert_eq!(outcome(false, [member(Crashed, 6, 50), trusted(), ABSENT]), (BrokerId(2), Verified, Some(0)));
         assert_eq!(outcome(false, [trusted(), member(Crashed, 5, 101), outside(member(Trusted, 5, 102))]).0, 2);
-        assert_eq!(outcome(false, [SILENT, trusted(), ABSENT]), (2, Verified, Some(TRUSTED_REPORT_TIMEOUT_MS)));
+        assert_eq!(
+            outcome(false, [SILENT, trusted(), ABSENT]),
+            (BrokerId(2), Verified, Some(TRUSTED_REPORT_TIMEOUT_MS))
+        );
     }
 
     #[test]
     fn replica_outside_the_elr_wins_only_with_more_records_of_the_same_epoch() {
         let only = || member(Crashed, 5, 10);
         let other = |last_epoch, end_offset| outside(member(Crashed, last_epoch, end_offset));
-        assert_eq!(outcome(false, [other(6, 500), only(), other(5, 100)]), (3, Verified, Some(0)));
+        assert_eq!(outcome(false, [other(6, 500), only(), other(5, 100)]), (BrokerId(3), Verified, Some(0)));
         assert_eq!(outcome(false, [other(6, 500), other(5, 10), only()]).0, 3);
         assert_eq!(outcome(false, [member(Crashed, -1, 0), other(5, 100), other(4, 7)]).0, 2);
-        assert_eq!(outcome(false, [only(), outside(SILENT), other(4, 7)]), (1, Verified, Some(REPORT_TIMEOUT_MS)));
+        assert_eq!(
+            outcome(false, [only(), outside(SILENT), other(4, 7)]),
+            (BrokerId(1), Verified, Some(REPORT_TIMEOUT_MS))
+        );
     }
 
     #[test]
     fn incomplete_member_leads_only_if_no_replica_can_do_better() {
         let incomplete = || member(Incomplete, 5, 100);
         let other = |end_offset| outside(member(Crashed, 5, end_offset));
-        assert_eq!(outcome(false, [incomplete(), member(Crashed, 5, 90), other(0)]), (2, Verified, Some(0)));
+        assert_eq!(outcome(false, [incomplete(), member(Crashed, 5, 90), other(0)]), (BrokerId(2), Verified, Some(0)));
         assert_eq!(outcome(false, [incomplete(), ABSENT, other(100)]).2, None);
         let kind = ElectionKind::Incomplete;
-        assert_eq!(outcome(false, [incomplete(), other(99), other(100)]), (3, kind, Some(0)));
-        assert_eq!(outcome(false, [other(99), incomplete(), outside(ABSENT)]), (2, kind, Some(TIMEOUT_MS)));
+        assert_eq!(outcome(false, [incomplete(), other(99), other(100)]), (BrokerId(3), kind, Some(0)));
+        assert_eq!(outcome(false, [other(99), incomplete(), outside(ABSENT)]), (BrokerId(2), kind, Some(TIMEOUT_MS)));
     }
 
     #[test]
     fn unclean_election_never_prefers_an_empty_replica() {
         let empty = || outside(member(Trusted, -1, 0));
-        assert_eq!(outcome(true, [ABSENT, empty(), outside(member(Crashed, 0, 1))]), (3, Unclean, Some(0)));
+        assert_eq!(outcome(true, [ABSENT, empty(), outside(member(Crashed, 0, 1))]), (BrokerId(3), Unclean, Some(0)));
         assert_eq!(outcome(true, [ABSENT, empty(), outside(member(Incomplete, 0, 1))]).0, 3);
         assert_eq!(outcome(true, [ABSENT, empty(), outside(SILENT)]).2, None);
-        assert_eq!(outcome(true, [ABSENT, empty(), outside(ABSENT)]), (2, Unclean, Some(0)));
+        assert_eq!(outcome(true, [ABSENT, empty(), outside(ABSENT)]), (BrokerId(2), Unclean, Some(0)));
     }
 }

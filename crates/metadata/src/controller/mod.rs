@@ -64,7 +64,7 @@ pub const AUDIT_TOPIC_ID: TopicId = TopicId::from_u128(0xa0d17);
 /// The amount by which partition leader epochs are increased after metadata was lost. Clients reject epochs below the
 /// highest one they have seen, so the amount must exceed the number of epoch bumps (from leader changes and crash
 /// restarts) in the lost metadata.
-pub const RECOVERY_EPOCH_BUMP: LeaderEpoch = 1_000;
+pub const RECOVERY_EPOCH_BUMP: i32 = 1_000;
 
 /// The limits and timeouts that a [`Controller`] applies.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -319,7 +319,7 @@ impl Controller {
                 .broker(register.broker_id)
                 .is_some_and(|registered| registered.incarnation_id != register.incarnation_id)
             && self.pending_image.quorum().any(|member| {
-                member.node_id == register.broker_id && member.directory_id.uuid() == register.directory_id
+                member.node_id() == register.broker_id && member.directory_id.uuid() == register.directory_id
             })
         {
             // A new process owns the data directory, so the old process has exited. Ending its session lets the

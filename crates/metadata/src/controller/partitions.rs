@@ -38,7 +38,8 @@ impl EntryBuilder<'_> {
         };
         let id = Id::from(topic.id);
         let current = topic.partitions().len() as i32;
-        let replication_factor = topic.partition(0).map_or(1, |partition| partition.target_replicas().count().max(1));
+        let replication_factor =
+            topic.partition(PartitionId(0)).map_or(1, |partition| partition.target_replicas().count().max(1));
         if request.count <= current {
             return Err(CreatePartitionsError::NotIncreased { current, requested: request.count });
         }
@@ -54,7 +55,7 @@ impl EntryBuilder<'_> {
                 .into());
             }
             Some(assignments) => {
-                for (index, replicas) in (current..).zip(&assignments) {
+                for (index, replicas) in (current..).map(PartitionId).zip(&assignments) {
                     self.check_assignment(index, replicas, replication_factor)?;
                 }
                 assignments
@@ -62,8 +63,9 @@ impl EntryBuilder<'_> {
         };
         let min_isr = self.min_insync_replicas_of(&request.name);
         let records = (current..)
+            .map(PartitionId)
             .zip(replicas)
-            .map(|(index, replicas)| self.new_partition(id, index, replicas, 0, min_isr))
+            .map(|(index, replicas)| self.new_partition(id, index, replicas, LeaderEpoch(0), min_isr))
             .collect();
         Ok(self.try_add(records)?)
     }
@@ -86,12 +88,12 @@ impl EntryBuilder<'_> {
         let leader = self.elect_leader(isr.iter().copied());
         Record::Partition(PartitionRecord {
             topic_id,
-            partition,
-            replicas,
-            isr,
-            elr,
-            leader,
-            leader_epoch,
+            partition: partition.0,
+            replicas: BrokerId::to_integers(&replicas),
+            isr: BrokerId::to_integers(&isr),
+            elr: BrokerId::to_integers(&elr),
+            leader: leader.0,
+            leader_epoch: leader_epoch.0,
             partition_epoch: 0,
             log_start_offset: 0,
             ..PartitionRecord::default()
@@ -158,8 +160,8 @@ impl EntryBuilder<'_> {
         }
         self.try_add(vec![Record::PartitionChange(PartitionChange {
             topic_id: request.topic_id.into(),
-            partition: request.partition,
-            log_start_offset: Some(request.offset),
+            partition: request.partition.0,
+            log_start_offset: Some(request.offset.0),
             ..PartitionChange::default()
         })])?;
         Ok(request.offset)
@@ -181,8 +183,8 @@ impl EntryBuilder<'_> {
             }
             records.push(Record::PartitionChange(PartitionChange {
                 topic_id: topic_id.into(),
-                partition: index,
-                leader_epoch: Some(partition.leader_epoch.max(request.above_epoch).saturating_add(1)),
+                partition: index.0,
+                leader_epoch: Some(partition.leader_epoch.max(request.above_epoch).saturating_add(1).0),
                 partition_epoch: Some(partition.partition_epoch + 1),
                 ..PartitionChange::default()
             }));

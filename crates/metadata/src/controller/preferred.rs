@@ -19,7 +19,7 @@ impl EntryBuilder<'_> {
         let all = self
             .image
             .topics()
-            .flat_map(|topic| (0..).zip(topic.partitions()).map(move |(index, partition)| (topic, index, partition)));
+            .flat_map(|topic| topic.indexed_partitions().map(move |(index, partition)| (topic, index, partition)));
         let is_requested = |topic: &Topic, index| match &request.partitions {
             None => true,
             Some(requested) => requested.contains(&(topic.id, index)),
@@ -65,9 +65,9 @@ impl EntryBuilder<'_> {
 fn leader_change(key: PartitionKey, partition: &Partition, leader: BrokerId) -> Record {
     Record::PartitionChange(PartitionChange {
         topic_id: key.topic_id.into(),
-        partition: key.index,
-        leader: Some(leader),
-        leader_epoch: Some(partition.leader_epoch.saturating_add(1)),
+        partition: key.index.0,
+        leader: Some(leader.0),
+        leader_epoch: Some(partition.leader_epoch.saturating_add(1).0),
         partition_epoch: Some(partition.partition_epoch + 1),
         ..PartitionChange::default()
     })

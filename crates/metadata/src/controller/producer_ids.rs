@@ -21,7 +21,7 @@ impl EntryBuilder<'_> {
         }
         let first = self.image.next_producer_id();
         let next_producer_id = first.checked_add(i64::from(count)).ok_or(AllocateProducerIdsError::Exhausted)?;
-        self.try_add(vec![Record::ProducerIds(ProducerIds { broker_id, next_producer_id })])?;
+        self.try_add(vec![Record::ProducerIds(ProducerIds { broker_id: broker_id.0, next_producer_id })])?;
         Ok(ProducerIdBlock { first, count })
     }
 }

@@ -18,7 +18,7 @@ impl Controller {
     /// Returns whether an entry can be committed only with the help of a voter whose disk is full.
     pub fn needs_full_disk(&self) -> bool {
         let is_full = |id| self.last_heartbeat(id).is_some_and(|heartbeat| heartbeat.disk == DiskState::Full);
-        let voters = || self.pending_image.voters().map(|voter| voter.node_id);
+        let voters = || self.pending_image.voters().map(|voter| voter.node_id());
         let healthy = voters().filter(|id| !is_full(*id) && !self.sessions.unreachable.contains(id));
         voters().any(is_full) && 2 * healthy.count() <= voters().count()
     }
@@ -42,7 +42,7 @@ impl Image {
     /// unfenced observer can be promoted next. Members with `broker.drain=true` are not counted, because they are about
     /// to be replaced.
     pub fn needs_voter(&self) -> bool {
-        self.needs_voter_among(|member| self.is_up(member.node_id))
+        self.needs_voter_among(|member| self.is_up(member.node_id()))
     }
 
     /// Returns whether an observer would need to be promoted to voter if all quorum members were unfenced.
@@ -51,7 +51,7 @@ impl Image {
     }
 
     fn needs_voter_among(&self, is_candidate: impl Fn(&QuorumMember) -> bool) -> bool {
-        let undrained = || self.quorum().filter(|member| !self.is_drained(member.node_id));
+        let undrained = || self.quorum().filter(|member| !self.is_drained(member.node_id()));
         let voters = undrained().filter(|member| member.role == QuorumMember::VOTER).count();
         let observers =
             undrained().filter(|member| member.role == QuorumMember::OBSERVER && is_candidate(member)).count();
@@ -62,7 +62,7 @@ impl Image {
 
     /// Returns whether `member` is an observer that should request promotion to voter.
     pub fn should_promote(&self, member: &QuorumMember) -> bool {
-        member.role == QuorumMember::OBSERVER && self.needs_voter() && !self.is_drained(member.node_id)
+        member.role == QuorumMember::OBSERVER && self.needs_voter() && !self.is_drained(member.node_id())
     }
 
     fn is_up(&self, node_id: BrokerId) -> bool {
@@ -73,7 +73,7 @@ impl Image {
     /// Prefers a voter with `broker.drain=true`, then a fenced one. Never returns the active controller, which can be
     /// demoted only after another node has taken over.
     fn voter_to_demote(&self) -> Option<&QuorumMember> {
-        let is_member = |id: BrokerId| self.quorum().any(|member| member.node_id == id);
+        let is_member = |id: BrokerId| self.quorum().any(|member| member.node_id() == id);
         // An even number of voters is normally made odd by demoting one. This is skipped while a registered broker is
         // missing from the quorum: that broker is about to rejoin, for example with a new disk, and can be promoted
         // instead.
@@ -83,9 +83,9 @@ impl Image {
         {
             return None;
         }
-        let is_controller = |member: &QuorumMember| self.controller() == Some(member.node_id);
+        let is_controller = |member: &QuorumMember| self.controller() == Some(member.node_id());
         let order = |member: &&QuorumMember| {
-            (self.is_drained(member.node_id), !is_controller(member), !self.is_up(member.node_id), member.member_id)
+            (self.is_drained(member.node_id()), !is_controller(member), !self.is_up(member.node_id()), member.member_id)
         };
         self.voters().max_by_key(order).filter(|member| !is_controller(member))
     }
@@ -107,8 +107,8 @@ impl EntryBuilder<'_> {
         let JoinQuorum { node_id: requested, directory_id, host, port, has_log, is_empty } = request;
         if self.image.quorum().next().is_none() {
             self.add_unchecked(vec![Record::QuorumMember(QuorumMember {
-                member_id: self.offset as u64 + 1,
-                node_id: local.node_id,
+                member_id: self.offset.0 as u64 + 1,
+                node_id: local.node_id.0,
                 directory_id: local.directory_id.into(),
                 role: QuorumMember::VOTER,
                 host: local.host.clone(),
@@ -123,10 +123,10 @@ impl EntryBuilder<'_> {
             return Err(JoinQuorumError::Removed(requested));
         }
         let node_id = match &existing {
-            Some(existing) if requested != -1 && requested != existing.node_id => {
-                return Err(JoinQuorumError::NodeIdMismatch { found: existing.node_id, requested });
+            Some(existing) if requested != BrokerId::NONE && requested != existing.node_id() => {
+                return Err(JoinQuorumError::NodeIdMismatch { found: existing.node_id(), requested });
             }
-            Some(existing) => existing.node_id,
+            Some(existing) => existing.node_id(),
             // Only one process can listen on an address, so a broker registered with this address is the same node with
             // a new disk.
             None if requested == -1 => {
@@ -141,7 +141,7 @@ impl EntryBuilder<'_> {
         let replaced = match &existing {
             Some(existing) if !has_log => Some(existing.clone()),
             Some(_) => None,
-            None => self.image.quorum().find(|member| member.node_id == node_id).cloned(),
+            None => self.image.quorum().find(|member| member.node_id() == node_id).cloned(),
         };
         if let Some(replaced) = replaced {
             return Err(self.replace_member(replaced, directory_id, is_empty));
@@ -158,10 +158,16 @@ impl EntryBuilder<'_> {
         let (member_id, role) = match &existing {
             Some(existing) if self.image.should_promote(existing) => (existing.member_id, QuorumMember::VOTER),
             Some(existing) => (existing.member_id, existing.role),
-            None => (self.offset as u64 + 1, QuorumMember::OBSERVER),
+            None => (self.offset.0 as u64 + 1, QuorumMember::OBSERVER),
         };
-        let member =
-            QuorumMember { member_id, node_id, directory_id: directory_id.into(), role, host, port: port.into() };
+        let member = QuorumMember {
+            member_id,
+            node_id: node_id.0,
+            directory_id: directory_id.into(),
+            role,
+            host,
+            port: port.into(),
+        };
         if existing.as_ref() != Some(&member) {
             self.add_unchecked(vec![Record::QuorumMember(member)]);
         }
@@ -172,17 +178,21 @@ impl EntryBuilder<'_> {
     /// Returns a node ID above all IDs in use, which avoids reusing a lower ID that was recently freed. If
     /// there is no such ID, returns the lowest free one.
     fn unused_node_id(&self) -> BrokerId {
-        let members = self.image.quorum().map(|member| member.node_id);
+        let members = self.image.quorum().map(|member| member.node_id());
         let used: BTreeSet<_> = members.chain(self.image.brokers().map(|broker| broker.id)).collect();
-        let lowest_free = || (1..BrokerId::MAX).find(|id| !used.contains(id));
-        used.last().and_then(|highest| highest.checked_add(1)).or_else(lowest_free).unwrap_or(1)
+        let lowest_free = || (1..i32::MAX).map(BrokerId).find(|id| !used.contains(id));
+        used.last()
+            .and_then(|highest| highest.0.checked_add(1))
+            .map(BrokerId)
+            .or_else(lowest_free)
+            .unwrap_or(BrokerId(1))
     }
 
     /// Returns the record that removes a decommissioned node from the metadata quorum. Removing a voter fails unless a
     /// majority of the remaining voters is unfenced.
     pub(super) fn remove_member(&self, member: &QuorumMember) -> Result<Record, UnregisterBrokerError> {
         let remaining = || self.image.voters().filter(|voter| voter.member_id != member.member_id);
-        let (up, voters) = (remaining().filter(|voter| self.image.is_up(voter.node_id)).count(), remaining().count());
+        let (up, voters) = (remaining().filter(|voter| self.image.is_up(voter.node_id())).count(), remaining().count());
         if member.role == QuorumMember::VOTER && up * 2 <= voters {
             return Err(UnregisterBrokerError::NoMajority { up, voters });
         }
@@ -205,7 +215,7 @@ impl EntryBuilder<'_> {
         new_directory_id: uuid::Uuid,
         is_empty: bool,
     ) -> JoinQuorumError {
-        let node_id = replaced.node_id;
+        let node_id = replaced.node_id();
         let is_alive = self.image.broker(node_id).is_some_and(|broker| !broker.fenced)
             && replaced.directory_id.uuid() != new_directory_id;
         let voters = self.image.voters().count();

@@ -1,6 +1,6 @@
 //! Builds the records that force a single-voter quorum after a majority of voters is permanently lost.
 
-use chronik_protocol::types::{LeaderEpoch, Offset};
+use chronik_protocol::types::Offset;
 
 use super::RECOVERY_EPOCH_BUMP;
 use crate::image::Image;
@@ -18,17 +18,17 @@ impl Image {
     /// and would reject lower ones.
     pub fn recover_quorum(&self, survivor: &QuorumMember, offset: Offset) -> Vec<Record> {
         // A quorum member's ID is always the offset of the metadata log entry that added the member, plus one.
-        let member_id = (offset + 1) as u64;
+        let member_id = (offset.0 + 1) as u64;
         let member = QuorumMember { member_id, role: QuorumMember::VOTER, ..survivor.clone() };
         let removed = self.quorum().map(|member| QuorumMember { role: QuorumMember::REMOVED, ..member.clone() });
         let mut records: Vec<_> = [member].into_iter().chain(removed).map(Record::QuorumMember).collect();
-        let raise = |epoch: LeaderEpoch| epoch.saturating_add(RECOVERY_EPOCH_BUMP);
+
         for topic in self.topics() {
-            records.extend((0..).zip(topic.partitions()).map(|(partition, state)| {
+            records.extend(topic.indexed_partitions().map(|(partition, state)| {
                 Record::PartitionChange(PartitionChange {
                     topic_id: topic.id.into(),
-                    partition,
-                    leader_epoch: Some(raise(state.leader_epoch)),
+                    partition: partition.0,
+                    leader_epoch: Some(state.leader_epoch.saturating_add(RECOVERY_EPOCH_BUMP).0),
                     partition_epoch: Some(state.partition_epoch.saturating_add(1)),
                     ..PartitionChange::default()
                 })

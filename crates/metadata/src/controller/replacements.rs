@@ -209,7 +209,7 @@ impl EntryBuilder<'_> {
         }
         let all = || {
             let topics = self.image.topics();
-            topics.flat_map(|topic| (0..).zip(topic.partitions()).map(|(index, p)| ((topic.id, index), p)))
+            topics.flat_map(|topic| topic.indexed_partitions().map(|(index, p)| ((topic.id, index), p)))
         };
         // A partition that is already being reassigned is left alone, unless that reassignment is adding a replica on a
         // long-offline broker and therefore cannot complete.

@@ -150,7 +150,7 @@ impl BrokerSessions {
     pub fn statuses(&self, image: &Image) -> BTreeMap<BrokerId, BrokerStatus> {
         let status = |broker: &Broker| {
             // Raft shows whether a quorum member is running. Any other broker counts as running until it is fenced.
-            let is_member = image.quorum().any(|member| member.node_id == broker.id);
+            let is_member = image.quorum().any(|member| member.node_id() == broker.id);
             let is_running = (is_member || !broker.fenced) && !self.unreachable.contains(&broker.id);
             (broker.id, BrokerStatus { is_running, can_lead: !broker.fenced && self.is_alive(image, broker.id) })
         };

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_protocol::types::{BrokerId, TopicId, TopicName};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionId, TopicId, TopicName};
 
 use super::{AUDIT_TOPIC, AUDIT_TOPIC_ID, EntryBuilder, RECOVERY_EPOCH_BUMP, RESERVED_TOPICS};
 use crate::error::{AssignmentError, CreateTopicError, DeleteTopicError, LimitError};
@@ -75,10 +75,10 @@ impl EntryBuilder<'_> {
         }));
         // A topic that is recreated with a given ID needs a high leader epoch, because its clients reject epochs below
         // the last one they saw.
-        let leader_epoch = if topic.topic_id.is_some() { RECOVERY_EPOCH_BUMP } else { 0 };
+        let leader_epoch = LeaderEpoch(if topic.topic_id.is_some() { RECOVERY_EPOCH_BUMP } else { 0 });
         let min_isr = self.min_insync_replicas_with(&topic.configs.iter().cloned().collect());
         let partition = |(index, replicas)| self.new_partition(id, index, replicas, leader_epoch, min_isr);
-        records.extend((0..).zip(replicas).map(partition));
+        records.extend(PartitionId::enumerate(replicas).map(partition));
         records.extend(topic.configs.into_iter().map(|(key, value)| {
             let (resource_name, value) = (name.as_str().to_owned(), Some(value));
             Record::Config(Config { resource_type: RESOURCE_TOPIC, resource_name, key, value })
@@ -141,10 +141,18 @@ impl EntryBuilder<'_> {
         Ok(placement::place(&self.image, num_partitions as usize, replication_factor as usize)?)
     }
 
-    fn check_assignments(&self, assignments: &[(i32, Vec<BrokerId>)]) -> Result<Vec<Vec<BrokerId>>, AssignmentError> {
+    fn check_assignments(
+        &self,
+        assignments: &[(PartitionId, Vec<BrokerId>)],
+    ) -> Result<Vec<Vec<BrokerId>>, AssignmentError> {
         let by_index: BTreeMap<_, _> = assignments.iter().map(|(index, replicas)| (*index, replicas)).collect();
-        if by_index.len() != assignments.len() || !by_index.keys().copied().eq(0..assignments.len() as i32) {
-            return Err(AssignmentError::NotConsecutive { first: 0, last: assignments.len() as i32 - 1 });
+        if by_index.len() != assignments.len()
+            || !by_index.keys().copied().eq(PartitionId::range(assignments.len() as i32))
+        {
+            return Err(AssignmentError::NotConsecutive {
+                first: PartitionId(0),
+                last: PartitionId(assignments.len() as i32 - 1),
+            });
         }
         let expected = by_index.values().next().map_or(0, |replicas| replicas.len());
         for (index, replicas) in &by_index {

@@ -206,8 +206,8 @@ impl EntryBuilder<'_> {
                 // In a new epoch, the leader cannot add the replica to the ISR because of its earlier fetches.
                 self.try_add(vec![Record::PartitionChange(PartitionChange {
                     topic_id: topic_id.into(),
-                    partition: index,
-                    leader_epoch: Some(leader_epoch.saturating_add(1)),
+                    partition: index.0,
+                    leader_epoch: Some(leader_epoch.saturating_add(1).0),
                     partition_epoch: Some(partition.partition_epoch + 1),
                     ..PartitionChange::default()
                 })])?;
@@ -249,12 +249,12 @@ fn find(image: &Image, key: PartitionKey, leader_epoch: LeaderEpoch) -> Option<(
 fn unclean_election_record(key: PartitionKey, partition: &Partition, leader: BrokerId, log: &LogSummary) -> Record {
     Record::PartitionChange(PartitionChange {
         topic_id: key.topic_id.into(),
-        partition: key.index,
-        isr: Some(BrokerList { ids: vec![leader] }),
-        elr: Some(BrokerList { ids: Vec::new() }),
-        leader: Some(leader),
+        partition: key.index.0,
+        isr: Some(BrokerList::new(&[leader])),
+        elr: Some(BrokerList::default()),
+        leader: Some(leader.0),
         // A log rejects records with an epoch below its last one.
-        leader_epoch: Some(partition.leader_epoch.max(log.last_epoch).saturating_add(1)),
+        leader_epoch: Some(partition.leader_epoch.max(log.last_epoch).saturating_add(1).0),
         partition_epoch: Some(partition.partition_epoch + 1),
         ..PartitionChange::default()
     })

@@ -2,6 +2,7 @@
 //! heartbeats and quorum changes.
 
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::types::BrokerId;
 use serde::{Deserialize, Serialize};
 
 use super::LimitError;
@@ -51,16 +52,16 @@ impl ActivateError {
 pub enum RegisterBrokerError {
     /// The broker ID is negative.
     #[error("invalid broker ID {0}: it must not be negative")]
-    Id(i32),
+    Id(BrokerId),
     /// The port of an endpoint is out of range.
     #[error("invalid listener port {0}: it must be at most 65535")]
     Port(u32),
     /// Another process is registered with this broker ID. A retry can succeed after that process has been fenced.
     #[error("another process is already registered as broker {0}")]
-    Duplicate(i32),
+    Duplicate(BrokerId),
     /// The node has been decommissioned.
     #[error("node {0} was removed from the cluster")]
-    Removed(i32),
+    Removed(BrokerId),
     /// Registering the broker would exceed a cap on the size of the cluster's metadata.
     #[error("{0}")]
     Limit(#[from] LimitError),
@@ -99,7 +100,7 @@ pub enum JoinQuorumError {
         "node ID {0} is already in use by a quorum member with a different data directory; configure a different \
          node.id for this node"
     )]
-    Duplicate(i32),
+    Duplicate(BrokerId),
     /// The joining node's data directory already belongs to a quorum member with a different node ID.
     #[error(
         "node ID mismatch: the data directory belongs to node {found}, but the joining node is configured as node \
@@ -108,10 +109,10 @@ pub enum JoinQuorumError {
     #[serde(rename = "OtherNode")]
     NodeIdMismatch {
         /// The node ID recorded for the data directory.
-        found: i32,
+        found: BrokerId,
         /// The node ID in the request.
         #[serde(rename = "asked")]
-        requested: i32,
+        requested: BrokerId,
     },
     /// The node is rejoining without its previous data, so the controller is first removing its old ISR and quorum
     /// memberships. The node should retry.
@@ -119,10 +120,10 @@ pub enum JoinQuorumError {
         "node {0} is rejoining without its previous data, so its old ISR and quorum memberships are being removed \
          first; the node retries automatically"
     )]
-    Replacing(i32),
+    Replacing(BrokerId),
     /// The node has been decommissioned.
     #[error("node {0} was removed from the cluster")]
-    Removed(i32),
+    Removed(BrokerId),
 }
 
 impl JoinQuorumError {
@@ -142,12 +143,12 @@ impl JoinQuorumError {
 pub enum HeartbeatError {
     /// No registered broker has this ID.
     #[error("broker {0} is not registered")]
-    UnknownBroker(i32),
+    UnknownBroker(BrokerId),
     /// The broker epoch does not match the current registration.
     #[error("the heartbeat has broker epoch {requested}, but broker {broker} is registered with epoch {current}")]
     StaleBrokerEpoch {
         /// The broker ID.
-        broker: i32,
+        broker: BrokerId,
         /// The epoch of the current registration.
         current: i64,
         /// The broker epoch that the broker sent in its heartbeat.
@@ -171,7 +172,7 @@ impl HeartbeatError {
 pub enum UnregisterBrokerError {
     /// No broker or quorum member has this ID.
     #[error("broker {0} is not registered")]
-    Unknown(i32),
+    Unknown(BrokerId),
     /// Partitions are still assigned to the broker.
     #[error(
         "broker {broker} still hosts {replicas} replicas: first reassign them to other brokers or reduce the \
@@ -180,17 +181,17 @@ pub enum UnregisterBrokerError {
     #[serde(rename = "HoldsReplicas")]
     HasReplicas {
         /// The broker ID.
-        broker: i32,
+        broker: BrokerId,
         /// The number of replicas assigned to the broker.
         replicas: u64,
     },
     /// The broker is the active controller.
     #[error("broker {0} is the active controller: stop it so that another node takes over, then retry")]
-    Controller(i32),
+    Controller(BrokerId),
     /// The broker is not fenced. A retry can succeed after the broker has stopped and its session has expired.
     #[error("broker {0} is still running: stop it first")]
     #[serde(rename = "Lives")]
-    NotFenced(i32),
+    NotFenced(BrokerId),
     /// Removing this voter would leave the metadata quorum without a majority of its remaining voters online.
     #[error(
         "removing this voter would leave the metadata quorum without a majority: only {up} of the remaining {voters} \

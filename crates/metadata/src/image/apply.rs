@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use chronik_protocol::types::{LeaderEpoch, Offset, TopicId};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
 use chronik_security::Acls;
 use chronik_security::acl::AclBinding;
 use imbl::OrdMap;
@@ -32,7 +32,7 @@ impl Image {
                 self.created_ms = r.created_ms;
             }
             Record::FeatureLevel(r) => self.feature_level = r.level,
-            Record::ControllerElected(r) => self.controller = Some((r.controller_id, r.elected_ms)),
+            Record::ControllerElected(r) => self.controller = Some((BrokerId(r.controller_id), r.elected_ms)),
             Record::FinalizedFeature(r) => drop(self.features.insert(r.name.as_str().into(), r.level)),
             Record::QuorumMember(r) if r.role == 0 => drop(self.quorum.remove(&r.member_id)),
             Record::QuorumMember(r) => drop(self.quorum.insert(r.member_id, Arc::new(r.clone()))),
@@ -73,24 +73,26 @@ impl Image {
     }
 
     fn register_broker(&mut self, r: &RegisterBroker) {
+        let id = BrokerId(r.broker_id);
         let broker = Broker {
-            id: r.broker_id,
+            id,
             epoch: r.broker_epoch,
             incarnation_id: r.incarnation_id.uuid(),
             endpoints: r.endpoints.clone(),
             rack: r.rack.clone(),
             fenced: r.fenced,
             registered_ms: r.registered_ms,
-            state_change_offset: r.state_change_offset,
-            is_drained: has_drain(self.broker_configs(Some(r.broker_id))),
+            state_change_offset: Offset(r.state_change_offset),
+            is_drained: has_drain(self.broker_configs(Some(id))),
         };
-        self.brokers.insert(r.broker_id, Arc::new(broker));
+        self.brokers.insert(id, Arc::new(broker));
     }
 
     fn unregister_broker(&mut self, r: &UnregisterBroker) {
-        if self.broker(r.broker_id).is_some_and(|broker| broker.epoch == r.broker_epoch) {
-            self.brokers.remove(&r.broker_id);
-            self.remove_configs(RESOURCE_BROKER, &r.broker_id.to_string());
+        let id = BrokerId(r.broker_id);
+        if self.broker(id).is_some_and(|broker| broker.epoch == r.broker_epoch) {
+            self.brokers.remove(&id);
+            self.remove_configs(RESOURCE_BROKER, &id.to_string());
         }
     }
 
@@ -118,11 +120,12 @@ impl Image {
     fn put_partition(&mut self, r: &PartitionRecord) {
         let Ok(index) = usize::try_from(r.partition) else { return };
         let Some(partitions) = self.topics.partitions_mut(r.topic_id.uuid()) else { return };
+        let lists = [&r.replicas, &r.isr, &r.elr, &r.adding, &r.removing].map(|ids| BrokerId::from_integers(ids));
         let partition = Partition {
-            replica_lists: self.interner.intern([&r.replicas, &r.isr, &r.elr, &r.adding, &r.removing]),
-            log_start_offset: r.log_start_offset,
-            leader: r.leader,
-            leader_epoch: r.leader_epoch,
+            replica_lists: self.interner.intern(lists.each_ref().map(Vec::as_slice)),
+            log_start_offset: Offset(r.log_start_offset),
+            leader: BrokerId(r.leader),
+            leader_epoch: LeaderEpoch(r.leader_epoch),
             partition_epoch: r.partition_epoch,
         };
         match index.cmp(&partitions.as_slice().len()) {
@@ -147,15 +150,15 @@ impl Image {
         let lists = [&r.replicas, &r.isr, &r.elr, &r.adding, &r.removing];
         if lists.iter().any(|list| list.is_some()) {
             let current = partition.replica_lists.lists();
-            let updated =
-                std::array::from_fn(|position| lists[position].as_ref().map_or(current[position], |list| &list.ids));
+            let changed = lists.map(|list| list.as_ref().map(|list| BrokerId::from_integers(&list.ids)));
+            let updated = std::array::from_fn(|position| changed[position].as_deref().unwrap_or(current[position]));
             partition.replica_lists = self.interner.intern(updated);
         }
         self.partitions_version = self.offset;
-        partition.leader = r.leader.unwrap_or(partition.leader);
-        partition.leader_epoch = r.leader_epoch.unwrap_or(partition.leader_epoch);
+        partition.leader = r.leader.map_or(partition.leader, BrokerId);
+        partition.leader_epoch = r.leader_epoch.map_or(partition.leader_epoch, LeaderEpoch);
         partition.partition_epoch = r.partition_epoch.unwrap_or(partition.partition_epoch);
-        partition.log_start_offset = r.log_start_offset.unwrap_or(0).max(partition.log_start_offset);
+        partition.log_start_offset = Offset(r.log_start_offset.unwrap_or(0)).max(partition.log_start_offset);
         self.loads.replace(partitions, index, partition);
     }
 
@@ -224,7 +227,7 @@ impl Image {
             visit(&Record::FeatureLevel(FeatureLevel { level: self.feature_level }));
         }
         if let Some((controller_id, elected_ms)) = self.controller {
-            visit(&Record::ControllerElected(ControllerElected { controller_id, elected_ms }));
+            visit(&Record::ControllerElected(ControllerElected { controller_id: controller_id.0, elected_ms }));
         }
         for (name, level) in &self.features {
             visit(&Record::FinalizedFeature(FinalizedFeature { name: name.as_ref().to_owned(), level: *level }));
@@ -241,8 +244,8 @@ impl Image {
                 name: topic.name().to_owned(),
                 created_ms: topic.created_ms,
             }));
-            for (index, partition) in topic.partitions().iter().enumerate() {
-                visit(&partition_record(topic_id, index as i32, partition));
+            for (index, partition) in topic.indexed_partitions() {
+                visit(&partition_record(topic_id, index, partition));
             }
         }
         self.removal_bounds.iter().for_each(|(key, bound)| visit(&bound.record(*key)));
@@ -269,31 +272,31 @@ pub(crate) fn has_drain(configs: &Configs) -> bool {
 impl From<&Broker> for RegisterBroker {
     fn from(broker: &Broker) -> Self {
         RegisterBroker {
-            broker_id: broker.id,
+            broker_id: broker.id.0,
             broker_epoch: broker.epoch,
             incarnation_id: broker.incarnation_id.into(),
             endpoints: broker.endpoints.clone(),
             rack: broker.rack.clone(),
             fenced: broker.fenced,
             registered_ms: broker.registered_ms,
-            state_change_offset: broker.state_change_offset,
+            state_change_offset: broker.state_change_offset.0,
         }
     }
 }
 
-fn partition_record(topic_id: Id, index: i32, partition: &Partition) -> Record {
+fn partition_record(topic_id: Id, index: PartitionId, partition: &Partition) -> Record {
     Record::Partition(PartitionRecord {
         topic_id,
-        partition: index,
-        replicas: partition.replicas().to_vec(),
-        isr: partition.isr().to_vec(),
-        elr: partition.elr().to_vec(),
-        adding: partition.adding().to_vec(),
-        removing: partition.removing().to_vec(),
-        leader: partition.leader,
-        leader_epoch: partition.leader_epoch,
+        partition: index.0,
+        replicas: BrokerId::to_integers(partition.replicas()),
+        isr: BrokerId::to_integers(partition.isr()),
+        elr: BrokerId::to_integers(partition.elr()),
+        adding: BrokerId::to_integers(partition.adding()),
+        removing: BrokerId::to_integers(partition.removing()),
+        leader: partition.leader.0,
+        leader_epoch: partition.leader_epoch.0,
         partition_epoch: partition.partition_epoch,
-        log_start_offset: partition.log_start_offset,
+        log_start_offset: partition.log_start_offset.0,
     })
 }
 

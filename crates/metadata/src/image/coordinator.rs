@@ -50,7 +50,7 @@ fn hash_of(group_id: &str) -> u64 {
 /// Returns a broker's rendezvous weight for a group hash. Uses the output function of SplitMix64 (Steele, Lea and
 /// Flood, 2014), in which each input bit flips about half of the output bits.
 fn weight(group: u64, broker: BrokerId) -> u64 {
-    let mixed = group ^ (broker as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let mixed = group ^ (broker.0 as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     mixed ^ (mixed >> 31)
@@ -60,22 +60,24 @@ fn weight(group: u64, broker: BrokerId) -> u64 {
 mod tests {
     use std::collections::BTreeMap;
 
+    use chronik_protocol::types::LeaderEpoch;
+
     use super::*;
     use crate::Record;
     use crate::image::{DRAIN_CONFIG, RESOURCE_BROKER};
     use crate::record::{Config, RegisterBroker};
 
-    fn image(brokers: &[(BrokerId, bool)]) -> Image {
-        let record = |&(broker_id, fenced): &(BrokerId, bool)| {
+    fn image(brokers: &[(i32, bool)]) -> Image {
+        let record = |&(broker_id, fenced): &(i32, bool)| {
             Record::RegisterBroker(RegisterBroker { broker_id, fenced, ..RegisterBroker::default() })
         };
         let mut image = Image::default();
-        image.apply(0, 0, &brokers.iter().map(record).collect::<Vec<_>>());
+        image.apply(Offset(0), LeaderEpoch(0), &brokers.iter().map(record).collect::<Vec<_>>());
         image
     }
 
     /// Returns the coordinator of each of 9,000 sample group IDs, given `brokers` as (broker ID, is fenced) pairs.
-    fn coordinators(brokers: &[(BrokerId, bool)]) -> Vec<BrokerId> {
+    fn coordinators(brokers: &[(i32, bool)]) -> Vec<BrokerId> {
         let image = image(brokers);
         (0..9_000)
             .map(|n| image.coordinator_of(&format!("group-{n}")).expect("at least one broker is unfenced"))
@@ -93,26 +95,27 @@ mod tests {
         let mut image = image(&[(1, false), (2, false)]);
         let count_on_broker_1 = |image: &Image| {
             let groups = || (0..100).map(|n| format!("group-{n}"));
-            groups().filter(|group_id| image.coordinator_of(group_id) == Some(1)).count()
+            groups().filter(|group_id| image.coordinator_of(group_id) == Some(BrokerId(1))).count()
         };
         let before = count_on_broker_1(&image);
         assert!((20..80).contains(&before), "{before}");
-        image.apply(1, 0, &[drain(1, "true")]);
+        image.apply(Offset(1), LeaderEpoch(0), &[drain(BrokerId(1), "true")]);
         assert_eq!(count_on_broker_1(&image), 0);
-        image.apply(2, 0, &[drain(2, "true")]);
+        image.apply(Offset(2), LeaderEpoch(0), &[drain(BrokerId(2), "true")]);
         assert_eq!(count_on_broker_1(&image), before);
         let groups = (0..100).map(|n| format!("group-{n}"));
-        let on_broker_1: Vec<_> = groups.filter(|group_id| image.coordinator_of(group_id) == Some(1)).collect();
+        let on_broker_1: Vec<_> =
+            groups.filter(|group_id| image.coordinator_of(group_id) == Some(BrokerId(1))).collect();
         for (offset, value) in [(3, "false"), (4, "true")] {
             let moved = RegisterBroker { broker_id: 2, state_change_offset: offset, ..RegisterBroker::default() };
-            image.apply(offset, 0, &[drain(2, value), Record::RegisterBroker(moved)]);
+            image.apply(Offset(offset), LeaderEpoch(0), &[drain(BrokerId(2), value), Record::RegisterBroker(moved)]);
         }
-        assert!(on_broker_1.iter().all(|group_id| image.coordinator_of(group_id) == Some(1)));
+        assert!(on_broker_1.iter().all(|group_id| image.coordinator_of(group_id) == Some(BrokerId(1))));
         assert!(
-            !on_broker_1.iter().any(|group_id| image.is_coordinator_since(1, group_id, 2)),
+            !on_broker_1.iter().any(|group_id| image.is_coordinator_since(BrokerId(1), group_id, Offset(2))),
             "broker 2 coordinated all groups while it was undrained"
         );
-        assert!(on_broker_1.iter().all(|group_id| image.is_coordinator_since(1, group_id, 4)));
+        assert!(on_broker_1.iter().all(|group_id| image.is_coordinator_since(BrokerId(1), group_id, Offset(4))));
     }
 
     #[test]
@@ -123,7 +126,7 @@ mod tests {
         assert!(counts.len() == 3 && counts.values().all(|count| (2_700..3_300).contains(count)), "{counts:?}");
         let two = coordinators(&[(1, false), (2, true), (3, false)]);
         assert!(three.iter().zip(&two).all(|(before, now)| *before == 2 || before == now));
-        assert!(!two.contains(&2), "a fenced broker must not coordinate groups");
+        assert!(!two.contains(&BrokerId(2)), "a fenced broker must not coordinate groups");
     }
 
     /// After a broker is fenced and unfenced, `is_coordinator_since` must be false only for the groups whose
@@ -138,16 +141,16 @@ mod tests {
                 |(group_id, broker): (&String, &BrokerId)| image.is_coordinator_since(*broker, group_id, since);
             groups.iter().zip(&before).filter(|pair| is_valid((pair.0, pair.1))).count()
         };
-        assert_eq!(count_valid(&image, 0), 300);
+        assert_eq!(count_valid(&image, Offset(0)), 300);
         // Broker 2 is fenced and then unfenced.
         for (offset, fenced) in [(1, true), (2, false)] {
             let moved =
                 RegisterBroker { broker_id: 2, fenced, state_change_offset: offset, ..RegisterBroker::default() };
-            image.apply(offset, 0, &[Record::RegisterBroker(moved)]);
+            image.apply(Offset(offset), LeaderEpoch(0), &[Record::RegisterBroker(moved)]);
         }
         let count_on_broker_2 = before.iter().filter(|id| **id == 2).count();
-        assert_eq!(count_valid(&image, 0), 300 - count_on_broker_2, "only the groups of broker 2 are affected");
-        assert_eq!(count_valid(&image, 2), 300);
+        assert_eq!(count_valid(&image, Offset(0)), 300 - count_on_broker_2, "only the groups of broker 2 are affected");
+        assert_eq!(count_valid(&image, Offset(2)), 300);
     }
 
     /// Brokers that run different versions must choose the same coordinator.
@@ -155,7 +158,7 @@ mod tests {
     fn coordinator_mapping_is_pinned() {
         let image = image(&[(1, false), (2, false), (3, false), (100, false)]);
         let chosen = ["", "a", "b", "orders", "payments"].map(|group_id| image.coordinator_of(group_id));
-        assert_eq!(chosen, [100, 2, 3, 3, 3].map(Some));
+        assert_eq!(chosen, [100, 2, 3, 3, 3].map(BrokerId).map(Some));
         assert_eq!(Image::default().coordinator_of("a"), None);
     }
 }

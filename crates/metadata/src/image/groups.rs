@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chronik_protocol::types::{PartitionId, TopicId};
+use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use imbl::{OrdMap, OrdSet};
 
 use super::consumer::ConsumerGroup;
@@ -166,9 +166,9 @@ impl Groups {
                 for committed in &topic.partitions {
                     group.offsets.put(CommittedOffset {
                         topic_id,
-                        partition: committed.partition,
-                        leader_epoch: committed.leader_epoch.unwrap_or(-1),
-                        offset: committed.offset,
+                        partition: PartitionId(committed.partition),
+                        leader_epoch: committed.leader_epoch.map_or(LeaderEpoch::UNKNOWN, LeaderEpoch),
+                        offset: Offset(committed.offset),
                         committed_ms: committed.committed_ms,
                         expires_ms: committed.expires_ms.unwrap_or(-1),
                         metadata: (!committed.metadata.is_empty()).then(|| committed.metadata.as_str().into()),
@@ -192,7 +192,7 @@ impl Groups {
             for topic in &r.topics {
                 let topic_id = topic.topic_id.uuid();
                 for partition in &topic.partitions {
-                    group.offsets.remove(topic_id, *partition);
+                    group.offsets.remove(topic_id, PartitionId(*partition));
                 }
                 if !group.has_offsets_of(topic_id) {
                     emptied_topics.push(topic_id);
@@ -304,9 +304,9 @@ fn generation_bytes(generation: &GroupRecord) -> usize {
 
 fn topic_offsets(offsets: &[&CommittedOffset]) -> TopicOffsets {
     let partitions = offsets.iter().map(|committed| PartitionOffset {
-        partition: committed.partition,
-        offset: committed.offset,
-        leader_epoch: (committed.leader_epoch >= 0).then_some(committed.leader_epoch),
+        partition: committed.partition.0,
+        offset: committed.offset.0,
+        leader_epoch: (committed.leader_epoch >= 0).then_some(committed.leader_epoch.0),
         metadata: committed.metadata().to_owned(),
         committed_ms: committed.committed_ms,
         expires_ms: (committed.expires_ms >= 0).then_some(committed.expires_ms),

@@ -168,8 +168,8 @@ pub struct Image {
 impl Default for Image {
     fn default() -> Self {
         Image {
-            offset: -1,
-            epoch: -1,
+            offset: Offset::UNKNOWN,
+            epoch: LeaderEpoch::UNKNOWN,
             cluster_id: None,
             created_ms: 0,
             feature_level: 0,
@@ -189,8 +189,8 @@ impl Default for Image {
             salt_secret: Arc::default(),
             acls: Acls::default(),
             partitions: 0,
-            topics_version: -1,
-            partitions_version: -1,
+            topics_version: Offset::UNKNOWN,
+            partitions_version: Offset::UNKNOWN,
             loads: BrokerLoads::default(),
             interner: Interner::default(),
         }

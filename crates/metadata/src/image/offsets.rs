@@ -127,13 +127,13 @@ mod tests {
 
     use super::*;
 
-    fn committed(topic: u128, partition: i32, offset: i64) -> CommittedOffset {
+    fn committed(topic: u128, partition: PartitionId, offset: i64) -> CommittedOffset {
         let topic_id = TopicId::from_u128(topic);
         CommittedOffset {
             topic_id,
             partition,
-            leader_epoch: 0,
-            offset,
+            leader_epoch: LeaderEpoch(0),
+            offset: Offset(offset),
             committed_ms: 0,
             expires_ms: -1,
             metadata: None,
@@ -148,13 +148,14 @@ mod tests {
     #[test]
     fn offsets_behave_like_a_btree_map() {
         let (mut offsets, mut map) = (Offsets::default(), BTreeMap::new());
-        let key = |number: i64| (TopicId::from_u128(number as u128 % 7), number as i32 / 7);
-        let check = |offsets: &Offsets, map: &BTreeMap<(TopicId, i32), i64>| {
+        let key = |number: i64| (TopicId::from_u128(number as u128 % 7), PartitionId(number as i32 / 7));
+        let check = |offsets: &Offsets, map: &BTreeMap<(TopicId, PartitionId), i64>| {
             let all = offsets.iter().map(|entry| (entry.key(), entry.offset));
-            assert!(all.eq(map.iter().map(|(key, offset)| (*key, *offset))));
+            assert!(all.eq(map.iter().map(|(key, offset)| (*key, Offset(*offset)))));
             assert_eq!((offsets.len(), offsets.is_empty()), (map.len(), map.is_empty()));
             for topic_id in (0..8).map(TopicId::from_u128) {
-                let of_topic = map.range((topic_id, 0)..=(topic_id, i32::MAX)).map(|(_, offset)| offset);
+                let of_topic =
+                    map.range((topic_id, PartitionId(0))..=(topic_id, PartitionId::MAX)).map(|(_, offset)| offset);
                 assert!(offsets.of_topic(topic_id).map(|entry| &entry.offset).eq(of_topic));
             }
         };
@@ -168,7 +169,7 @@ mod tests {
         }
         for (count, number) in scattered(5_000).enumerate() {
             let (topic_id, partition) = key(number);
-            assert_eq!(offsets.get(topic_id, partition).map(|entry| entry.offset), Some(number + 1));
+            assert_eq!(offsets.get(topic_id, partition).map(|entry| entry.offset), Some(Offset(number + 1)));
             offsets.remove(topic_id, partition);
             offsets.remove(topic_id, partition);
             map.remove(&(topic_id, partition));
@@ -187,7 +188,7 @@ mod tests {
         const COUNT: i64 = 100_000;
         let bytes = |partitions: &mut dyn Iterator<Item = i64>| {
             let mut offsets = Offsets::default();
-            partitions.for_each(|partition| offsets.put(committed(1, partition as i32, 0)));
+            partitions.for_each(|partition| offsets.put(committed(1, PartitionId(partition as i32), 0)));
             assert_eq!(offsets.len() as i64, COUNT);
             offsets.memory_bytes() as i64
         };

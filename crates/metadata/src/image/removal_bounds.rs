@@ -1,7 +1,7 @@
 //! The removal bounds of compacted partitions (decision 0046). They are stored apart from
 //! [`Partition`](super::Partition), so that other partitions need no memory for them.
 
-use chronik_protocol::types::{LeaderEpoch, Offset, PartitionKey};
+use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId, PartitionKey};
 
 use super::{Image, Topic};
 use crate::record::{Record, RemovalBoundRecord};
@@ -22,9 +22,12 @@ pub struct RemovalBound {
 impl RemovalBound {
     /// Returns the record that sets this bound for a partition.
     pub(crate) fn record(self, key: PartitionKey) -> Record {
-        let RemovalBound { leader_epoch, offset } = self;
-        let (topic_id, partition) = (key.topic_id.into(), key.index);
-        Record::RemovalBound(RemovalBoundRecord { topic_id, partition, leader_epoch, offset })
+        Record::RemovalBound(RemovalBoundRecord {
+            topic_id: key.topic_id.into(),
+            partition: key.index.0,
+            leader_epoch: self.leader_epoch.0,
+            offset: self.offset.0,
+        })
     }
 }
 
@@ -36,15 +39,15 @@ impl Image {
     }
 
     pub(super) fn advance_removal_bound(&mut self, r: &RemovalBoundRecord) {
-        let key = PartitionKey { topic_id: r.topic_id.uuid(), index: r.partition };
-        let bound = RemovalBound { leader_epoch: r.leader_epoch, offset: r.offset };
+        let key = PartitionKey { topic_id: r.topic_id.uuid(), index: PartitionId(r.partition) };
+        let bound = RemovalBound { leader_epoch: LeaderEpoch(r.leader_epoch), offset: Offset(r.offset) };
         if self.partition(key.topic_id, key.index).is_some() && Some(bound) > self.removal_bound(key) {
             self.removal_bounds.insert(key, bound);
         }
     }
 
     pub(super) fn remove_removal_bounds(&mut self, topic: &Topic) {
-        for index in 0..topic.partitions().len() as i32 {
+        for (index, _) in topic.indexed_partitions() {
             let key = PartitionKey { topic_id: topic.id, index };
             if self.removal_bounds.contains_key(&key) {
                 self.removal_bounds.remove(&key);

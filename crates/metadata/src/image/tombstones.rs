@@ -50,10 +50,10 @@ mod tests {
     fn oldest_tombstone_is_evicted_at_the_limit() {
         let mut tombstones = Tombstones::default();
         let id = |n: usize| TopicId::from_u128(n as u128);
-        (0..=MAX_TOMBSTONES).for_each(|n| tombstones.add(n as Offset, id(n)));
+        (0..=MAX_TOMBSTONES).for_each(|n| tombstones.add(Offset(n as i64), id(n)));
         assert_eq!(tombstones.iter().count(), MAX_TOMBSTONES);
         assert_eq!([0, 1, MAX_TOMBSTONES].map(|n| tombstones.contains(id(n))), [false, true, true]);
-        let last = MAX_TOMBSTONES as Offset;
+        let last = Offset(MAX_TOMBSTONES as i64);
         assert!(tombstones.since(last - 2).eq([MAX_TOMBSTONES, MAX_TOMBSTONES - 1].map(id)));
         assert_eq!(tombstones.since(last).count(), 0);
     }

@@ -31,9 +31,14 @@ impl Topic {
         self.partitions.as_slice()
     }
 
+    /// Returns the topic's partitions with their IDs, in order.
+    pub fn indexed_partitions(&self) -> impl Iterator<Item = (PartitionId, &Partition)> {
+        PartitionId::enumerate(self.partitions())
+    }
+
     /// Returns the partition with this index.
     pub fn partition(&self, partition: PartitionId) -> Option<&Partition> {
-        self.partitions().get(usize::try_from(partition).ok()?)
+        self.partitions().get(partition.index()?)
     }
 }
 
@@ -54,7 +59,7 @@ pub struct PartitionDelta<'a> {
 pub(super) fn partition_deltas<'a>(
     (old, new): (Option<&'a Topic>, Option<&'a Topic>),
 ) -> impl Iterator<Item = PartitionDelta<'a>> {
-    let deltas = (0..).map_while(move |index| {
+    let deltas = (0..).map(PartitionId).map_while(move |index| {
         let topic = new.or(old)?;
         let [old, new] = [old, new].map(|topic| topic?.partition(index));
         let key = PartitionKey { topic_id: topic.id, index };

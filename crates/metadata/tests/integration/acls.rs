@@ -5,6 +5,7 @@ use chronik_metadata::error::AclError;
 use chronik_metadata::record::AclRecord;
 use chronik_metadata::request::{AclFilter, CreateAcls, DeleteAcls, Limits, Request};
 use chronik_metadata::{Controller, Image, Record, Response, snapshot};
+use chronik_protocol::types::LeaderEpoch;
 
 use crate::common::{any_acl, controller, replay};
 
@@ -140,8 +141,12 @@ fn host_addresses_are_normalized() {
 #[test]
 fn acl_count_and_deletion_limits_are_enforced() {
     let limits = Limits { max_acls: 10_001, ..Limits::default() };
-    let mut controller =
-        Controller::new(1, 1, Image::default(), ControllerConfig { limits, ..ControllerConfig::default() });
+    let mut controller = Controller::new(
+        1,
+        LeaderEpoch(1),
+        Image::default(),
+        ControllerConfig { limits, ..ControllerConfig::default() },
+    );
     let acls = (0..10_002).map(|number| acl_on(LITERAL, &format!("t{number}"))).collect();
     let (created, mut results) = create(&mut controller, acls);
     assert_eq!((created.len(), results.pop()), (10_001, Some(Err(AclError::TooManyAcls(10_001)))));

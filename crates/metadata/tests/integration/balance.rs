@@ -6,6 +6,7 @@ use chronik_metadata::balance::{PartitionReplicas, balance};
 use chronik_metadata::image::BrokerLoad;
 use chronik_metadata::placement::BrokerCandidate;
 use chronik_protocol::rng::Rng;
+use chronik_protocol::types::BrokerId;
 
 fn nodes(racks: &[&str]) -> Vec<BrokerCandidate> {
     let rack = |rack: &&str| Some((*rack).to_owned()).filter(|rack| !rack.is_empty());
@@ -16,12 +17,14 @@ fn nodes(racks: &[&str]) -> Vec<BrokerCandidate> {
         is_available: true,
         is_fenced: false,
     };
-    (1..).zip(racks).map(node).collect()
+    (1..).map(BrokerId).zip(racks).map(node).collect()
 }
 
-fn balanced(racks: &[&str], replicas: &[&[i32]]) -> Vec<Vec<i32>> {
-    let mut partitions: Vec<_> =
-        (1..).zip(replicas).map(|(bytes, replicas)| PartitionReplicas { replicas: replicas.to_vec(), bytes }).collect();
+fn balanced(racks: &[&str], replicas: &[&[i32]]) -> Vec<Vec<BrokerId>> {
+    let mut partitions: Vec<_> = (1..)
+        .zip(replicas)
+        .map(|(bytes, replicas)| PartitionReplicas { replicas: BrokerId::from_integers(replicas), bytes })
+        .collect();
     balance(&nodes(racks), &mut partitions);
     partitions.into_iter().map(|partition| partition.replicas).collect()
 }
@@ -30,9 +33,9 @@ fn balanced(racks: &[&str], replicas: &[&[i32]]) -> Vec<Vec<i32>> {
 fn new_broker_gets_equal_share_with_minimal_movement() {
     let before: [&[i32]; 8] = [&[1, 2], &[2, 3], &[3, 1], &[1, 2], &[2, 3], &[3, 1], &[1, 2], &[2, 3]];
     let after = balanced(&["", "", "", ""], &before);
-    let replica_count = |id: i32| after.iter().filter(|replicas| replicas.contains(&id)).count();
+    let replica_count = |id: i32| after.iter().filter(|replicas| replicas.contains(&BrokerId(id))).count();
     assert_eq!([1, 2, 3, 4].map(replica_count), [4, 4, 4, 4]);
-    let copied: usize = before.iter().zip(&after).map(|(b, a)| a.iter().filter(|id| !b.contains(id)).count()).sum();
+    let copied: usize = before.iter().zip(&after).map(|(b, a)| a.iter().filter(|id| !b.contains(&id.0)).count()).sum();
     assert_eq!(copied, 4);
     let leader_count = |id: i32| after.iter().filter(|replicas| replicas[0] == id).count();
     assert_eq!([1, 2, 3, 4].map(leader_count), [2, 2, 2, 2]);
@@ -59,19 +62,19 @@ fn replicas_in_the_same_rack_are_separated() {
 fn replica_on_unavailable_broker_still_occupies_its_rack() {
     let mut nodes = nodes(&["a", "a", "b", "b"]);
     nodes[2].is_available = false;
-    let mut partitions = vec![PartitionReplicas { replicas: vec![1, 3], bytes: 1 }; 8];
+    let mut partitions = vec![PartitionReplicas { replicas: vec![BrokerId(1), BrokerId(3)], bytes: 1 }; 8];
     balance(&nodes, &mut partitions);
     for PartitionReplicas { replicas, .. } in &partitions {
-        assert!(replicas.contains(&3) && !replicas.contains(&4), "{replicas:?}");
+        assert!(replicas.contains(&BrokerId(3)) && !replicas.contains(&BrokerId(4)), "{replicas:?}");
     }
-    assert_eq!(partitions.iter().filter(|partition| partition.replicas.contains(&2)).count(), 4);
+    assert_eq!(partitions.iter().filter(|partition| partition.replicas.contains(&BrokerId(2))).count(), 4);
 }
 
 #[test]
 fn existing_load_counts_toward_the_balance() {
     let mut nodes = nodes(&["", ""]);
     nodes[1].load = BrokerLoad { replicas: 4, leaders: 4 };
-    let mut partitions = vec![PartitionReplicas { replicas: vec![1], bytes: 1 }; 4];
+    let mut partitions = vec![PartitionReplicas { replicas: vec![BrokerId(1)], bytes: 1 }; 4];
     balance(&nodes, &mut partitions);
     assert!(partitions.iter().all(|partition| partition.replicas == [1]), "{partitions:?}");
 }
@@ -80,7 +83,7 @@ fn existing_load_counts_toward_the_balance() {
 /// test would take minutes.
 #[test]
 fn balances_100_000_leaders_from_one_broker() {
-    let mut partitions = vec![PartitionReplicas { replicas: vec![1, 2, 3], bytes: 1 }; 100_000];
+    let mut partitions = vec![PartitionReplicas { replicas: [1, 2, 3].map(BrokerId).to_vec(), bytes: 1 }; 100_000];
     balance(&nodes(&["", "", ""]), &mut partitions);
     let leader_count = |id| partitions.iter().filter(|partition| partition.replicas[0] == id).count();
     assert!([1, 2, 3].map(leader_count).iter().all(|count| (33_333..=33_334).contains(count)));
@@ -96,7 +99,7 @@ fn random_clusters_are_balanced() {
         let factor = 1 + rng.below(count.min(3) as u64) as usize;
         let mut partitions = Vec::new();
         for _ in 0..rng.below(60) {
-            let mut ids: Vec<_> = (1..=count).collect();
+            let mut ids: Vec<_> = (1..=count).map(BrokerId).collect();
             // Halving the random index skews the initial assignment toward low broker IDs.
             let replicas = (0..factor).map(|_| ids.remove(rng.below(ids.len() as u64) as usize / 2)).collect();
             partitions.push(PartitionReplicas { replicas, bytes: rng.below(1_000) });
@@ -104,17 +107,20 @@ fn random_clusters_are_balanced() {
         let before = partitions.clone();
         balance(&nodes(&racks), &mut partitions);
         let spread = |partition: &PartitionReplicas| {
-            let racks = partition.replicas.iter().map(|id| (racks[*id as usize - 1], *id));
+            let racks = partition.replicas.iter().map(|id| (racks[id.0 as usize - 1], *id));
             // A broker without a rack counts as a rack of its own.
-            racks.map(|(rack, id)| (rack, if rack.is_empty() { id } else { 0 })).collect::<BTreeSet<_>>().len()
+            racks
+                .map(|(rack, id)| (rack, if rack.is_empty() { id } else { BrokerId(0) }))
+                .collect::<BTreeSet<_>>()
+                .len()
         };
         for (before, after) in before.iter().zip(&partitions) {
             assert_eq!(after.replicas.iter().collect::<BTreeSet<_>>().len(), factor, "seed {seed}");
             assert!(spread(after) >= spread(before), "seed {seed}: {before:?} became {after:?} in {racks:?}");
         }
-        let imbalance = |is_counted: &dyn Fn(&PartitionReplicas, i32) -> bool| {
+        let imbalance = |is_counted: &dyn Fn(&PartitionReplicas, BrokerId) -> bool| {
             let count_on = |id| partitions.iter().filter(|partition| is_counted(partition, id)).count();
-            let all: Vec<_> = (1..=count).map(count_on).collect();
+            let all: Vec<_> = (1..=count).map(BrokerId).map(count_on).collect();
             all.iter().max().expect("there is at least one broker")
                 - all.iter().min().expect("there is at least one broker")
         };

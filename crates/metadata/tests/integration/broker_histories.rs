@@ -7,30 +7,30 @@ use chronik_metadata::controller::{Controller, ControllerConfig};
 use chronik_metadata::image::{Configs, Partition, Topic};
 use chronik_metadata::request::*;
 use chronik_metadata::{Image, Record, snapshot};
-use chronik_protocol::types::TopicId;
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
 
 use crate::common::*;
 
 const BROKERS: u64 = 5;
-type PartitionKey = (TopicId, i32);
+type PartitionKey = (TopicId, PartitionId);
 
 /// A simulated cluster: the controller's state, plus ground truth about which replicas have which records.
 struct Simulation {
     rng: Rng,
     config: ControllerConfig,
     controller: Controller,
-    epoch: i32,
+    epoch: LeaderEpoch,
     now_ms: u64,
     next_ms: Option<u64>,
     /// The epoch and records of each entry. Entries after the committed image can be lost in a failover.
-    log: Vec<(i32, Vec<Record>)>,
+    log: Vec<(LeaderEpoch, Vec<Record>)>,
     committed: Image,
     /// For each partition, the replicas that have every acknowledged record. A partition that is not in the map has
     /// those records on all of its replicas.
-    complete: BTreeMap<PartitionKey, BTreeSet<i32>>,
+    complete: BTreeMap<PartitionKey, BTreeSet<BrokerId>>,
     /// For each partition with ISR change requests from its leader: the partition epoch that they were based on, and
     /// every broker that any of them listed.
-    requested_isrs: BTreeMap<PartitionKey, (i32, BTreeSet<i32>)>,
+    requested_isrs: BTreeMap<PartitionKey, (i32, BTreeSet<BrokerId>)>,
     acknowledged: usize,
     lost_entries: usize,
     /// The number of times that replicas were removed from a partition.
@@ -54,10 +54,10 @@ impl Simulation {
             ..ControllerConfig::default()
         };
         let mut sim = Simulation {
-            controller: Controller::new(seed, 0, Image::default(), config.clone()),
+            controller: Controller::new(seed, LeaderEpoch(0), Image::default(), config.clone()),
             rng,
             config,
-            epoch: 0,
+            epoch: LeaderEpoch(0),
             now_ms: 0,
             next_ms: None,
             log: Vec::new(),
@@ -100,7 +100,7 @@ impl Simulation {
 
     /// Commits a random number of the oldest uncommitted metadata log entries.
     fn commit(&mut self) {
-        let from = (self.committed.offset() + 1) as usize;
+        let from = (self.committed.offset() + 1).0 as usize;
         let to = from + self.rng.below((self.log.len() - from) as u64 + 1) as usize;
         for (epoch, records) in &self.log[from..to] {
             self.committed.apply(self.committed.offset() + 1, *epoch, records);
@@ -115,12 +115,12 @@ impl Simulation {
     /// Fails over to a new controller, which keeps all committed entries and possibly some uncommitted ones.
     fn elect_controller(&mut self) {
         self.commit();
-        let kept = (self.committed.offset() + 1) as usize;
+        let kept = (self.committed.offset() + 1).0 as usize;
         self.lost_entries += self.log.len() - kept;
         self.log.truncate(kept);
-        self.epoch += 1;
+        self.epoch = self.epoch.next();
         self.controller = Controller::new(self.rng.next_u64(), self.epoch, self.committed.clone(), self.config.clone());
-        let node_id = 1 + self.rng.below(3) as i32;
+        let node_id = BrokerId(1 + self.rng.below(3) as i32);
         self.submit(Request::Activate(Activate {
             node_id,
             cluster_id: "c".to_owned(),
@@ -142,10 +142,11 @@ impl Simulation {
     /// unfenced brokers, and keep the replication factor.
     fn check_replaced(&mut self, before: &Image, records: &[Record]) {
         let pending = self.controller.pending_image();
-        let is_up = |id: &i32| pending.broker(*id).is_some_and(|broker| !broker.fenced);
+        let is_up = |id: &BrokerId| pending.broker(*id).is_some_and(|broker| !broker.fenced);
         for record in records {
             let Record::PartitionChange(change) = record else { continue };
-            let lookup = |image: &Image| image.partition(change.topic_id.uuid(), change.partition).cloned();
+            let lookup =
+                |image: &Image| image.partition(change.topic_id.uuid(), PartitionId(change.partition)).cloned();
             let (Some(before), Some(after)) = (lookup(before), lookup(pending)) else { continue };
             let removed = after.removing().iter().filter(|id| !before.removing().contains(id));
             if removed.clone().count() > 0 {
@@ -179,7 +180,7 @@ impl Simulation {
         self.now_ms = end_ms;
     }
 
-    fn heartbeat_from(&mut self, broker_id: i32, random_flags: bool) {
+    fn heartbeat_from(&mut self, broker_id: BrokerId, random_flags: bool) {
         const BAD_DISKS: [DiskState; 3] = [DiskState::Low, DiskState::Full, DiskState::Failed];
         let heartbeat = BrokerHeartbeat {
             broker_id,
@@ -204,10 +205,10 @@ impl Simulation {
 
     /// Reports a broker's logs and runs the controller's timers. A replica outside the ELR has more records of a later
     /// epoch, which must not get it elected.
-    fn report_logs_from(&mut self, broker_id: i32) {
+    fn report_logs_from(&mut self, broker_id: BrokerId) {
         let log = |partition: &Partition| match partition.elr().contains(&broker_id) {
-            true => LogSummary { last_epoch: 0, end_offset: 5, ..TRUSTED_LOG },
-            false => LogSummary { last_epoch: 1, end_offset: 9, ..TRUSTED_LOG },
+            true => LogSummary { last_epoch: LeaderEpoch(0), end_offset: Offset(5), ..TRUSTED_LOG },
+            false => LogSummary { last_epoch: LeaderEpoch(1), end_offset: Offset(9), ..TRUSTED_LOG },
         };
         let request = log_reports(self.controller.pending_image(), broker_id, log);
         self.submit(request);
@@ -218,7 +219,7 @@ impl Simulation {
     /// `min.insync.replicas`.
     fn produce(&mut self) {
         for topic in self.committed.topics() {
-            for (index, partition) in (0..).zip(topic.partitions()) {
+            for (index, partition) in topic.indexed_partitions() {
                 // While an ISR expansion is pending, a real leader waits for the larger ISR before it acknowledges a
                 // write. This simulation simply acknowledges nothing in that state; other tests cover the leader's
                 // behavior.
@@ -243,9 +244,9 @@ impl Simulation {
             return;
         }
         let topic = *self.rng.pick(&topics);
-        let index = self.rng.below(topic.partitions().len() as u64) as i32;
-        let partition = &topic.partitions()[index as usize];
-        let epoch = |id: i32| self.committed.broker(id).map_or(-1, |broker| broker.epoch);
+        let index = PartitionId(self.rng.below(topic.partitions().len() as u64) as i32);
+        let partition = &topic.partitions()[index.0 as usize];
+        let epoch = |id: BrokerId| self.committed.broker(id).map_or(-1, |broker| broker.epoch);
         let changed = *self.rng.pick(partition.replicas());
         let mut isr: Vec<_> = partition.isr().iter().filter(|id| **id != changed).map(|id| (*id, -1)).collect();
         if !partition.isr().contains(&changed) {
@@ -281,8 +282,8 @@ impl Simulation {
             return;
         }
         let topic = *self.rng.pick(&topics);
-        let partition = self.rng.below(topic.partitions().len() as u64) as i32;
-        let mut brokers: Vec<_> = (1..=BROKERS as i32).collect();
+        let partition = PartitionId(self.rng.below(topic.partitions().len() as u64) as i32);
+        let mut brokers: Vec<_> = (1..=BROKERS as i32).map(BrokerId).collect();
         let count = 1 + self.rng.below(4);
         let mut draw = |_| brokers.swap_remove(self.rng.below(brokers.len() as u64) as usize);
         let replicas = (0..count).map(&mut draw).collect();
@@ -303,7 +304,7 @@ impl Simulation {
     /// Submits a request that may remove replicas from a partition whose ISR is `in_sync`. If replicas are removed,
     /// checks the new ISR size. It must be at least the old ISR size or the new replica count, whichever is smaller.
     /// The old size excludes replicas that a reassignment was still adding.
-    fn submit_for(&mut self, key: PartitionKey, in_sync: Vec<i32>, request: Request) {
+    fn submit_for(&mut self, key: PartitionKey, in_sync: Vec<BrokerId>, request: Request) {
         let before = self.controller.pending_image().partition(key.0, key.1).cloned();
         self.submit(request);
         let after = self.controller.pending_image().partition(key.0, key.1);
@@ -318,17 +319,16 @@ impl Simulation {
 
     /// Adds all replicas to their ISRs and checks that this completes every reassignment.
     fn catch_up(&mut self) {
-        let partitions = |image: &Image| -> Vec<(TopicId, i32, Partition)> {
-            let of_topic = |topic: &Topic| {
-                (0..).zip(topic.partitions().to_vec()).map(|(at, p)| (topic.id, at, p)).collect::<Vec<_>>()
-            };
+        let partitions = |image: &Image| -> Vec<(TopicId, PartitionId, Partition)> {
+            let of_topic =
+                |topic: &Topic| topic.indexed_partitions().map(|(at, p)| (topic.id, at, p.clone())).collect::<Vec<_>>();
             image.topics().flat_map(of_topic).collect()
         };
         for (topic_id, partition, state) in partitions(self.controller.pending_image()) {
             if let Some(complete) = self.complete.get_mut(&(topic_id, partition)) {
                 complete.extend(state.replicas());
             }
-            let epoch = |id: i32| self.controller.pending_image().broker(id).map_or(-1, |broker| broker.epoch);
+            let epoch = |id: BrokerId| self.controller.pending_image().broker(id).map_or(-1, |broker| broker.epoch);
             let isr: Vec<_> = state.replicas().iter().map(|id| (*id, epoch(*id))).collect();
             self.submit(Request::AlterPartition(AlterPartition {
                 broker_id: state.leader,
@@ -349,7 +349,7 @@ impl Simulation {
     }
 
     fn step(&mut self) {
-        let broker_id = 1 + self.rng.below(BROKERS) as i32;
+        let broker_id = BrokerId(1 + self.rng.below(BROKERS) as i32);
         match self.rng.below(42) {
             0..=11 => self.heartbeat_from(broker_id, true),
             12..=16 => {
@@ -383,12 +383,12 @@ impl Simulation {
     fn heal(&mut self) {
         // The broker that runs in the controller's process can restart only together with the controller.
         self.elect_controller();
-        for id in 1..=BROKERS as i32 {
+        for id in (1..=BROKERS as i32).map(BrokerId) {
             self.submit(Request::RegisterBroker(register(id, 9, None)));
         }
         for _ in 0..12 {
             self.now_ms += 2_000;
-            for id in 1..=BROKERS as i32 {
+            for id in (1..=BROKERS as i32).map(BrokerId) {
                 if self.controller.pending_image().broker(id).is_some_and(|broker| broker.incarnation_id.as_u128() != 9)
                 {
                     self.submit(Request::RegisterBroker(register(id, 9, None)));
@@ -423,7 +423,7 @@ fn check_invariants(image: &Image) {
     for topic in image.topics() {
         for partition in topic.partitions() {
             let (replicas, isr, elr) = (partition.replicas(), partition.isr(), partition.elr());
-            let is_up = |id: &i32| image.broker(*id).is_some_and(|broker| !broker.fenced);
+            let is_up = |id: &BrokerId| image.broker(*id).is_some_and(|broker| !broker.fenced);
             let leads = if isr.is_empty() { partition.leader == -1 } else { isr.contains(&partition.leader) };
             assert!(leads && isr.iter().all(is_up), "{partition:?}");
             assert!(isr.iter().chain(elr).all(|id| replicas.contains(id)), "{partition:?}");
@@ -453,11 +453,11 @@ struct Coverage {
 
 /// Replays a log and returns the resulting image. Checks that epochs never decrease, that each leader epoch has one
 /// leader, and that no topic ID is reused.
-fn replay(log: &[(i32, Vec<Record>)], coverage: &mut Coverage) -> Image {
+fn replay(log: &[(LeaderEpoch, Vec<Record>)], coverage: &mut Coverage) -> Image {
     let (mut image, mut leaders, mut ids) = (Image::default(), BTreeMap::new(), BTreeSet::new());
     for (offset, (epoch, records)) in (0..).zip(log) {
         let before = image.clone();
-        image.apply(offset, *epoch, records);
+        image.apply(Offset(offset), *epoch, records);
         for record in records {
             if let Record::Topic(topic) = record {
                 assert!(ids.insert(topic.topic_id.uuid()), "{topic:?}");
@@ -469,7 +469,7 @@ fn replay(log: &[(i32, Vec<Record>)], coverage: &mut Coverage) -> Image {
             coverage.fenced += (broker.fenced && !previous.fenced) as usize;
         }
         for topic in image.topics() {
-            for (index, partition) in (0..).zip(topic.partitions()) {
+            for (index, partition) in topic.indexed_partitions() {
                 let leader = leaders.entry((topic.id, index, partition.leader_epoch)).or_insert(partition.leader);
                 assert_eq!(
                     *leader, partition.leader,

@@ -4,6 +4,7 @@ use chronik_metadata::controller::ControllerConfig;
 use chronik_metadata::error::DelegationTokenError::{self, Expired, NotFound, OwnerMismatch, TooMany};
 use chronik_metadata::request::*;
 use chronik_metadata::{Controller, Response, snapshot};
+use chronik_protocol::types::LeaderEpoch;
 
 use crate::common::{controller, run_ticks};
 
@@ -50,7 +51,7 @@ fn owner_and_renewers_can_renew_up_to_max_lifetime() {
 #[test]
 fn tokens_are_limited_per_user_and_removed_after_expiry() {
     let config = ControllerConfig { token_expiry_interval_ms: Some(5_000), ..ControllerConfig::default() };
-    let mut controller = Controller::new(1, 2, controller(1).pending_image().clone(), config);
+    let mut controller = Controller::new(1, LeaderEpoch(2), controller(1).pending_image().clone(), config);
     (0..1_000).for_each(|id| assert_eq!(create(&mut controller, &id.to_string(), "User:ann"), Ok(100)));
     assert_eq!(create(&mut controller, "more", "User:ann"), Err(TooMany));
     assert_eq!(create(&mut controller, "more", "User:bob"), Ok(100));

@@ -4,23 +4,25 @@ use chronik_metadata::Record;
 use chronik_metadata::controller::{Controller, ControllerConfig};
 use chronik_metadata::record::{BrokerList, PartitionChange};
 use chronik_metadata::request::*;
+use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
 
 use crate::common::*;
 
 /// Returns a new controller for three live brokers, on which `t-0` has replicas 2 and 3, this leader and this ISR.
 fn controller_with(config: ControllerConfig, leader: i32, isr: &[i32]) -> Controller {
     let mut controller = with_brokers(1, 3, false);
-    let topic = NewTopic { assignments: vec![(0, vec![2, 3])], ..new_topic("t", -1, -1) };
+    let topic =
+        NewTopic { assignments: vec![(PartitionId(0), vec![BrokerId(2), BrokerId(3)])], ..new_topic("t", -1, -1) };
     let topic_id = create_topic(&mut controller, topic).topic_id.into();
     let (leader, isr) = (Some(leader), Some(BrokerList { ids: isr.to_vec() }));
     let mut image = controller.pending_image().clone();
     let change = PartitionChange { topic_id, leader, isr, ..PartitionChange::default() };
-    image.apply(image.offset() + 1, 1, &[Record::PartitionChange(change)]);
-    Controller::new(1, 2, image, config)
+    image.apply(image.offset() + 1, LeaderEpoch(1), &[Record::PartitionChange(change)]);
+    Controller::new(1, LeaderEpoch(2), image, config)
 }
 
 /// Runs the timer with live brokers at each second in the range, and returns the leader of `t-0`.
-fn leader_after(controller: &mut Controller, seconds: std::ops::RangeInclusive<u64>) -> i32 {
+fn leader_after(controller: &mut Controller, seconds: std::ops::RangeInclusive<u64>) -> BrokerId {
     for second in seconds {
         for id in 1..=3 {
             send_heartbeat(controller, second * 1_000, heartbeat(id)).expect("the broker is registered");

@@ -10,6 +10,7 @@ mod delegation_tokens;
 mod duties;
 mod entries;
 mod features;
+mod offsets;
 mod quorum;
 mod quotas;
 mod random_operations;

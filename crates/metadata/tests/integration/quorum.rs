@@ -7,6 +7,7 @@ use chronik_metadata::request::{
     BrokerHeartbeat, CreateTopics, DiskState, JoinQuorum, JoinedQuorum, NewTopic, RegisterBroker, TopicDefaults,
 };
 use chronik_metadata::{Image, Record, Request, Response};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
 use uuid::Uuid;
 
 use crate::common;
@@ -26,14 +27,15 @@ fn single_voter() -> Controller {
         host: "h1".to_owned(),
         port: 9092,
     };
-    image.apply(image.offset() + 1, 1, &[Record::QuorumMember(member)]);
-    Controller::new(1, 1, image, ControllerConfig::default())
+    image.apply(image.offset() + 1, LeaderEpoch(1), &[Record::QuorumMember(member)]);
+    Controller::new(1, LeaderEpoch(1), image, ControllerConfig::default())
 }
 
 /// Sends a request for `node_id` to join the quorum. If `has_log` is false, the node reports an empty data directory.
 fn join(controller: &mut Controller, node_id: i32, directory: u128, has_log: bool) -> Result<JoinedQuorum, i16> {
     let (directory_id, host) = (Uuid::from_u128(directory), format!("h{node_id}"));
-    let request = JoinQuorum { node_id, directory_id, host, port: 9092, has_log, is_empty: !has_log };
+    let request =
+        JoinQuorum { node_id: BrokerId(node_id), directory_id, host, port: 9092, has_log, is_empty: !has_log };
     match controller.handle(1, Request::JoinQuorum(request)).response {
         Response::JoinQuorum(joined) => joined.map_err(|e| e.code().code()),
         other => panic!("{other:?}"),
@@ -47,7 +49,7 @@ fn start_broker(controller: &mut Controller, node_id: i32) {
     controller.handle(1, Request::RegisterBroker(request));
     send_heartbeat(controller, 0, heartbeat(node_id)).expect("the broker is registered");
     while !controller.tick(0).records.is_empty() {}
-    assert!(!controller.pending_image().broker(node_id).expect("the broker is registered").fenced);
+    assert!(!controller.pending_image().broker(BrokerId(node_id)).expect("the broker is registered").fenced);
 }
 
 fn roles(controller: &Controller) -> Vec<(i32, i32)> {
@@ -98,8 +100,14 @@ fn node_with_empty_disk_is_recognized_by_its_address() {
     let mut controller = single_voter();
     let mut join_from = |host: &str, directory| {
         let directory_id = Uuid::from_u128(directory);
-        let request =
-            JoinQuorum { node_id: -1, directory_id, host: host.to_owned(), port: 9092, has_log: false, is_empty: true };
+        let request = JoinQuorum {
+            node_id: BrokerId::NONE,
+            directory_id,
+            host: host.to_owned(),
+            port: 9092,
+            has_log: false,
+            is_empty: true,
+        };
         match controller.handle(1, Request::JoinQuorum(request)).response {
             Response::JoinQuorum(Ok(joined)) => {
                 let endpoint = Endpoint { host: host.to_owned(), port: 9092, ..Endpoint::default() };
@@ -112,9 +120,9 @@ fn node_with_empty_disk_is_recognized_by_its_address() {
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!((join_from("a", 2), join_from("b", 3)), (Ok(2), Ok(3)));
+    assert_eq!((join_from("a", 2), join_from("b", 3)), (Ok(BrokerId(2)), Ok(BrokerId(3))));
     assert_eq!(join_from("a", 99), Err(REQUEST_TIMED_OUT), "the old member is removed first");
-    assert_eq!((join_from("a", 99), join_from("c", 4)), (Ok(2), Ok(4)));
+    assert_eq!((join_from("a", 99), join_from("c", 4)), (Ok(BrokerId(2)), Ok(BrokerId(4))));
 }
 
 #[test]
@@ -126,10 +134,10 @@ fn live_member_or_only_voter_cannot_be_replaced() {
     controller.handle(1, Request::RegisterBroker(broker));
     // The broker stays fenced until it sends a heartbeat, so the test unfences it directly.
     let mut image = Image::clone(controller.pending_image());
-    let broker = image.broker(2).expect("the broker is registered").into();
+    let broker = image.broker(BrokerId(2)).expect("the broker is registered").into();
     let unfenced = chronik_metadata::record::RegisterBroker { fenced: false, ..broker };
-    image.apply(image.offset() + 1, 1, &[Record::RegisterBroker(unfenced)]);
-    let mut controller = Controller::new(1, 1, image, ControllerConfig::default());
+    image.apply(image.offset() + 1, LeaderEpoch(1), &[Record::RegisterBroker(unfenced)]);
+    let mut controller = Controller::new(1, LeaderEpoch(1), image, ControllerConfig::default());
     assert_eq!(join(&mut controller, 2, 99, false), Err(DUPLICATE_BROKER_REGISTRATION));
     assert_eq!(roles(&controller), [(1, 2), (2, 1)]);
 }
@@ -151,7 +159,7 @@ fn restart_with_same_data_directory_skips_session_timeout() {
     assert!(try_register(&mut controller, 2, 2));
     send_heartbeat(&mut controller, 0, heartbeat(2)).expect("the broker is registered");
     fence(&mut controller, 0);
-    assert!(!controller.pending_image().broker(2).expect("the broker is registered").fenced);
+    assert!(!controller.pending_image().broker(BrokerId(2)).expect("the broker is registered").fenced);
     assert!(!try_register(&mut controller, 3, 99), "a process with a different data directory is rejected");
     fence(&mut controller, 1);
     assert!(
@@ -178,7 +186,7 @@ fn delayed_registration_does_not_replace_a_newer_process() {
         }
     };
     let epoch = register(&mut controller, 7, -1).expect("the first registration succeeds");
-    let late = Err(RegisterBrokerError::Duplicate(2));
+    let late = Err(RegisterBrokerError::Duplicate(BrokerId(2)));
     assert_eq!(
         register(&mut controller, 6, -1),
         late,
@@ -188,7 +196,7 @@ fn delayed_registration_does_not_replace_a_newer_process() {
     while !controller.tick(0).records.is_empty() {}
     assert_eq!(register(&mut controller, 6, -1), late);
     while !controller.tick(1).records.is_empty() {}
-    let broker = controller.pending_image().broker(2).expect("the broker is registered");
+    let broker = controller.pending_image().broker(BrokerId(2)).expect("the broker is registered");
     assert_eq!((broker.epoch, broker.fenced), (epoch, false), "the session of the newer process continues");
     assert_eq!(register(&mut controller, 7, -1), Ok(epoch), "a retry by the registered process returns the same epoch");
     assert_eq!(register(&mut controller, 8, epoch), late, "the replaced process must be fenced first");
@@ -205,18 +213,22 @@ fn empty_node_is_removed_from_isr_after_quorum_recovery() {
         join(&mut controller, node_id, directory, false).expect("a new node can join the quorum");
         start_broker(&mut controller, node_id);
     }
-    let topic = NewTopic { name: "t".to_owned(), assignments: vec![(0, vec![2, 1])], ..NewTopic::default() };
+    let topic = NewTopic {
+        name: "t".to_owned(),
+        assignments: vec![(PartitionId(0), vec![BrokerId(2), BrokerId(1)])],
+        ..NewTopic::default()
+    };
     let topic = NewTopic { num_partitions: -1, replication_factor: -1, ..topic };
     let defaults = TopicDefaults { num_partitions: 1, replication_factor: 1 };
     controller.handle(1, Request::CreateTopics(CreateTopics { topics: vec![topic], validate_only: false, defaults }));
     let before = controller.pending_image().clone();
     let survivor = before.quorum().next().expect("node 1 is a member");
     let mut image = before.clone();
-    image.apply(before.offset() + 1, 1_001, &before.recover_quorum(survivor, before.offset() + 1));
-    let mut controller = Controller::new(1, 1_002, image, ControllerConfig::default());
+    image.apply(before.offset() + 1, LeaderEpoch(1_001), &before.recover_quorum(survivor, before.offset() + 1));
+    let mut controller = Controller::new(1, LeaderEpoch(1_002), image, ControllerConfig::default());
     let is_in_isr_or_elr = |controller: &Controller| {
         let topic = controller.pending_image().topic("t").expect("the topic exists");
-        topic.partitions()[0].is_in_isr_or_elr(2)
+        topic.partitions()[0].is_in_isr_or_elr(BrokerId(2))
     };
     assert!(is_in_isr_or_elr(&controller));
     assert_eq!(join(&mut controller, 2, 99, false), Err(REQUEST_TIMED_OUT), "the node is removed from the ISR first");
@@ -231,12 +243,12 @@ fn replaced_member_is_not_unfenced_by_its_last_heartbeat() {
         join(&mut controller, node_id, node_id as u128, false).expect("a new node can join the quorum");
         start_broker(&mut controller, node_id);
     }
-    controller.set_unreachable_brokers([2].into());
+    controller.set_unreachable_brokers([BrokerId(2)].into());
     while !controller.tick(1).records.is_empty() {}
     assert_eq!(join(&mut controller, 2, 99, false), Err(REQUEST_TIMED_OUT), "the old member is removed first");
     controller.set_unreachable_brokers([].into());
     while !controller.tick(2).records.is_empty() {}
-    assert!(controller.pending_image().broker(2).expect("the broker is registered").fenced);
+    assert!(controller.pending_image().broker(BrokerId(2)).expect("the broker is registered").fenced);
 }
 
 /// A node that lost its metadata log but kept its partition logs stays in a partition's ELR while the only other
@@ -250,14 +262,18 @@ fn node_that_lost_only_metadata_stays_in_elr_if_peers_are_down() {
     }
     // Config values may have surrounding whitespace.
     let configs = [("min.insync.replicas".to_owned(), " 2 ".to_owned())].into();
-    let topic = NewTopic { assignments: vec![(0, vec![2, 3])], configs, ..common::new_topic("t", -1, -1) };
+    let topic = NewTopic {
+        assignments: vec![(PartitionId(0), vec![BrokerId(2), BrokerId(3)])],
+        configs,
+        ..common::new_topic("t", -1, -1)
+    };
     common::create_topic(&mut controller, topic);
     for id in [3, 2] {
         let unready = |image: &Image| BrokerHeartbeat { want_fence: true, ..heartbeat(id)(image) };
         send_heartbeat(&mut controller, 0, unready).expect("the broker is registered");
     }
     let (directory_id, host) = (Uuid::from_u128(2), "h2".to_owned());
-    let request = JoinQuorum { node_id: 2, directory_id, host, port: 9092, has_log: false, is_empty: false };
+    let request = JoinQuorum { node_id: BrokerId(2), directory_id, host, port: 9092, has_log: false, is_empty: false };
     controller.handle(1, Request::JoinQuorum(request));
     assert_eq!(controller.pending_image().topic("t").expect("the topic exists").partitions()[0].elr(), [2, 3]);
 }
@@ -280,17 +296,17 @@ fn quorum_recovery_leaves_one_voter_and_bumps_epochs() {
     for survivor in before.quorum() {
         let mut image = before.clone();
         let offset = before.offset() + 1;
-        image.apply(offset, 1_001, &before.recover_quorum(survivor, offset));
+        image.apply(offset, LeaderEpoch(1_001), &before.recover_quorum(survivor, offset));
         let members: Vec<_> = image.quorum().collect();
         let [member] = members[..] else { panic!("{members:?}") };
         assert_eq!(
             (member.node_id, member.role, &member.host),
             (survivor.node_id, QuorumMember::VOTER, &survivor.host)
         );
-        assert_eq!(member.member_id, image.offset() as u64 + 1, "the survivor gets a new member ID");
+        assert_eq!(member.member_id, image.offset().0 as u64 + 1, "the survivor gets a new member ID");
         assert_eq!(epochs(&before).len(), 2);
         for (old, new) in epochs(&before).into_iter().zip(epochs(&image)) {
-            assert!(new.0 >= old.0 + RECOVERY_EPOCH_BUMP && new.1 > old.1, "{old:?} {new:?}");
+            assert!(new.0 >= old.0.saturating_add(RECOVERY_EPOCH_BUMP) && new.1 > old.1, "{old:?} {new:?}");
         }
         assert!(image.next_producer_id() > before.next_producer_id());
     }
@@ -309,7 +325,7 @@ fn commits_need_a_full_disk_if_the_other_voters_are_no_majority() {
     let mut needs_full_disk = |node_id, disk, unreachable: &[i32]| {
         let reported = |image: &Image| BrokerHeartbeat { disk, ..heartbeat(node_id)(image) };
         send_heartbeat(&mut controller, 0, reported).expect("the broker is registered");
-        controller.set_unreachable_brokers(unreachable.iter().copied().collect());
+        controller.set_unreachable_brokers(unreachable.iter().copied().map(BrokerId).collect());
         controller.needs_full_disk()
     };
     assert!(!needs_full_disk(2, DiskState::Low, &[2, 3]));

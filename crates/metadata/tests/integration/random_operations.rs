@@ -6,16 +6,16 @@ use chronik_metadata::controller::{Controller, ControllerConfig};
 use chronik_metadata::image::BrokerLoad;
 use chronik_metadata::request::{Activate, Request};
 use chronik_metadata::{Image, Record, snapshot};
-use chronik_protocol::types::TopicId;
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
 use crate::common::{Rng, heartbeat, random_request, replay, run_ticks};
 
 /// Runs random requests on a new controller. Returns the controller and its log entries.
 fn run(seed: u64, requests: usize, mut visit: impl FnMut(&Image, &[Vec<Record>])) -> (Controller, Vec<Vec<Record>>) {
     let mut rng = Rng(seed);
-    let mut controller = Controller::new(seed, 1, Image::default(), ControllerConfig::default());
+    let mut controller = Controller::new(seed, LeaderEpoch(1), Image::default(), ControllerConfig::default());
     let activate = Request::Activate(Activate {
-        node_id: 1,
+        node_id: BrokerId(1),
         cluster_id: "c".to_owned(),
         incarnation_id: uuid::Uuid::from_u128(1),
         ..Activate::default()
@@ -58,8 +58,7 @@ fn replay_snapshot_and_live_image_are_equal() {
 #[test]
 fn changed_partitions_turn_the_old_image_into_the_new_one() {
     let partitions_of = |image: &Image| {
-        let all =
-            image.topics().flat_map(|topic| (0..).zip(topic.partitions()).map(|(i, p)| ((topic.id, i), p.clone())));
+        let all = image.topics().flat_map(|topic| topic.indexed_partitions().map(|(i, p)| ((topic.id, i), p.clone())));
         all.collect::<BTreeMap<_, _>>()
     };
     for seed in 0..100 {
@@ -90,7 +89,7 @@ fn snapshot_and_tail_equal_the_whole_log() {
         let split = rng.below(log.len() as u64 + 1) as usize;
         let mut image = snapshot::decode(&snapshot::encode(&replay(&log[..split], 1))).expect("the snapshot decodes");
         for (offset, records) in (split as i64..).zip(&log[split..]) {
-            image.apply(offset, 1, records);
+            image.apply(Offset(offset), LeaderEpoch(1), records);
         }
         assert_eq!(
             snapshot::encode(&image),
@@ -178,7 +177,7 @@ fn indexed_groups_by_topic(image: &Image) -> BTreeMap<TopicId, Vec<&str>> {
 /// Returns whether the image's cached totals (replicas and leaders per broker, and the number of partitions) match a
 /// full count of its partitions.
 fn loads_match_partitions(image: &Image) -> bool {
-    let mut loads = BTreeMap::<i32, BrokerLoad>::new();
+    let mut loads = BTreeMap::<BrokerId, BrokerLoad>::new();
     let mut partitions = 0;
     for partition in image.topics().flat_map(|topic| topic.partitions()) {
         partitions += 1;
@@ -189,8 +188,8 @@ fn loads_match_partitions(image: &Image) -> bool {
             loads.entry(partition.leader).or_default().leaders += 1;
         }
     }
-    let counted = |id: i32| loads.get(&id).copied().unwrap_or_default();
-    partitions == image.partition_count() && (-1..10).all(|id| image.load(id) == counted(id))
+    let counted = |id: BrokerId| loads.get(&id).copied().unwrap_or_default();
+    partitions == image.partition_count() && (-1..10).all(|id| image.load(BrokerId(id)) == counted(BrokerId(id)))
 }
 
 #[test]

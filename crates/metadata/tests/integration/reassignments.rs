@@ -7,20 +7,20 @@ use chronik_metadata::placement::{BrokerCandidate, ReplicaPlacer};
 use chronik_metadata::request::*;
 use chronik_metadata::snapshot;
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::types::PartitionKey;
+use chronik_protocol::types::{BrokerId, Offset, PartitionId, PartitionKey};
 
 use crate::common::*;
 
 /// Returns a controller with brokers 1 to 5 and partition `t-0` on `replicas`, all of them in sync.
 fn cluster_with_replicas(replicas: &[i32]) -> Controller {
     let mut controller = with_brokers(1, 5, false);
-    let assignments = vec![(0, replicas.to_vec())];
+    let assignments = vec![(PartitionId(0), BrokerId::from_integers(replicas))];
     create_topic(&mut controller, NewTopic { assignments, ..new_topic("t", -1, -1) });
     controller
 }
 
 fn partition(controller: &Controller) -> &Partition {
-    controller.pending_image().topic("t").and_then(|topic| topic.partition(0)).expect("the topic exists")
+    controller.pending_image().topic("t").and_then(|topic| topic.partition(PartitionId(0))).expect("the topic exists")
 }
 
 fn try_reassign(
@@ -28,7 +28,11 @@ fn try_reassign(
     allow_replication_factor_change: bool,
     replicas: Option<&[i32]>,
 ) -> ErrorCode {
-    let reassignment = Reassignment { topic: "t".to_owned(), partition: 0, replicas: replicas.map(<[i32]>::to_vec) };
+    let reassignment = Reassignment {
+        topic: "t".to_owned(),
+        partition: PartitionId(0),
+        replicas: replicas.map(BrokerId::from_integers),
+    };
     let request = AlterPartitionReassignments { partitions: vec![reassignment], allow_replication_factor_change };
     let response = controller.handle(3, Request::AlterPartitionReassignments(request)).response;
     let Response::AlterPartitionReassignments(mut results) = response else { panic!("{response:?}") };
@@ -43,38 +47,42 @@ fn reassign(controller: &mut Controller, replicas: &[i32]) {
 fn set_isr(controller: &mut Controller, isr: &[i32]) {
     let (state, topic) =
         (partition(controller).clone(), controller.pending_image().topic("t").expect("the topic exists").id);
-    let epoch = |id: i32| controller.pending_image().broker(id).map_or(-1, |broker| broker.epoch);
+    let epoch = |id: i32| controller.pending_image().broker(BrokerId(id)).map_or(-1, |broker| broker.epoch);
     let request = AlterPartition {
         broker_id: state.leader,
-        broker_epoch: epoch(state.leader),
+        broker_epoch: epoch(state.leader.0),
         topic_id: topic,
-        partition: 0,
+        partition: PartitionId(0),
         leader_epoch: state.leader_epoch,
         partition_epoch: state.partition_epoch,
-        isr: isr.iter().map(|id| (*id, epoch(*id))).collect(),
+        isr: isr.iter().map(|id| (BrokerId(*id), epoch(*id))).collect(),
     };
     let response = controller.handle(3, Request::AlterPartition(request)).response;
     assert_eq!(response, Response::AlterPartition(Ok(())));
 }
 
 /// Returns the replicas, the adding replicas, the removing replicas and the leader.
-fn assignment(controller: &Controller) -> (&[i32], &[i32], &[i32], i32) {
+fn assignment(controller: &Controller) -> (Vec<i32>, Vec<i32>, Vec<i32>, i32) {
     let state = partition(controller);
-    (state.replicas(), state.adding(), state.removing(), state.leader)
+    let ids = BrokerId::to_integers;
+    (ids(state.replicas()), ids(state.adding()), ids(state.removing()), state.leader.0)
 }
 
 #[test]
 fn reassignment_completes_when_new_replicas_are_in_sync() {
     let mut controller = cluster_with_replicas(&[1, 2, 3]);
     reassign(&mut controller, &[3, 4, 5]);
-    assert_eq!(assignment(&controller), (&[3, 4, 5, 1, 2][..], &[4, 5][..], &[1, 2][..], 1));
+    assert_eq!(assignment(&controller), (vec![3, 4, 5, 1, 2], vec![4, 5], vec![1, 2], 1));
     assert_eq!(partition(&controller).replication_factor(), 3);
     set_isr(&mut controller, &[1, 2, 3, 4]);
     assert!(partition(&controller).is_reassigning());
     let epoch = partition(&controller).leader_epoch;
     set_isr(&mut controller, &[1, 2, 3, 4, 5]);
-    assert_eq!(assignment(&controller), (&[3, 4, 5][..], &[][..], &[][..], 3));
-    assert_eq!((partition(&controller).isr(), partition(&controller).leader_epoch), (&[3, 4, 5][..], epoch + 1));
+    assert_eq!(assignment(&controller), (vec![3, 4, 5], vec![], vec![], 3));
+    assert_eq!(
+        (partition(&controller).isr(), partition(&controller).leader_epoch),
+        (&[3, 4, 5].map(BrokerId)[..], epoch.next())
+    );
 }
 
 /// A removed replica may still send fetches based on the log that it is about to delete. If it is added again, the
@@ -96,10 +104,10 @@ fn old_replicas_stay_while_the_isr_would_shrink() {
     set_isr(&mut controller, &[1, 2, 4]);
     assert_eq!(assignment(&controller).2, [1, 2], "broker 4 would be the only ISR member");
     set_isr(&mut controller, &[1, 2, 3, 4]);
-    assert_eq!(assignment(&controller), (&[3, 4][..], &[][..], &[][..], 3));
+    assert_eq!(assignment(&controller), (vec![3, 4], vec![], vec![], 3));
     // A reassignment that adds no replicas completes immediately if all target replicas are in sync.
     reassign(&mut controller, &[4]);
-    assert_eq!(assignment(&controller), (&[4][..], &[][..], &[][..], 4));
+    assert_eq!(assignment(&controller), (vec![4], vec![], vec![], 4));
 }
 
 #[test]
@@ -110,12 +118,12 @@ fn reassignment_can_be_canceled_or_superseded() {
     reassign(&mut controller, &[5, 3]);
     assert_eq!(
         assignment(&controller),
-        (&[5, 3, 1, 2][..], &[5, 3][..], &[1, 2][..], 1),
+        (vec![5, 3, 1, 2], vec![5, 3], vec![1, 2], 1),
         "broker 4 is dropped immediately"
     );
     let epoch = partition(&controller).leader_epoch;
     assert_eq!(try_reassign(&mut controller, false, None), ErrorCode::None);
-    assert_eq!(assignment(&controller), (&[1, 2][..], &[][..], &[][..], 1));
+    assert_eq!(assignment(&controller), (vec![1, 2], vec![], vec![], 1));
     assert_eq!(partition(&controller).isr(), [1, 2]);
     assert!(
         partition(&controller).leader_epoch > epoch,
@@ -136,7 +144,7 @@ fn only_complete_replica_cannot_be_dropped() {
     assert_eq!(try_reassign(&mut controller, true, None), ErrorCode::InvalidReplicaAssignment);
     assert_eq!(try_reassign(&mut controller, true, Some(&[4])), ErrorCode::InvalidReplicaAssignment);
     reassign(&mut controller, &[2]);
-    assert_eq!(assignment(&controller), (&[2][..], &[][..], &[][..], 2));
+    assert_eq!(assignment(&controller), (vec![2], vec![], vec![], 2));
 }
 
 /// In an unclean election, a replica that a reassignment is still adding may be nearly empty. It is therefore the last
@@ -148,7 +156,7 @@ fn unclean_election_picks_adding_replicas_last() {
     reassign(&mut controller, &[3, 1]);
     let unready = |image: &chronik_metadata::Image| BrokerHeartbeat { want_fence: true, ..heartbeat(1)(image) };
     send_heartbeat(&mut controller, 5, unready).expect("the broker is registered");
-    assert_eq!(assignment(&controller), (&[3, 1, 2][..], &[3][..], &[2][..], -1));
+    assert_eq!(assignment(&controller), (vec![3, 1, 2], vec![3], vec![2], -1));
     let elect = |controller: &mut Controller| {
         [2, 3].into_iter().for_each(|id| report_logs(controller, 7, id, TRUSTED_LOG));
         controller.handle(6, Request::ElectLeaders(ElectLeaders { unclean: true, partitions: None }));
@@ -180,8 +188,9 @@ fn invalid_reassignments_return_kafka_error_codes() {
     assert_eq!(try_reassign(&mut controller, false, Some(&[1, 2])), ErrorCode::InvalidReplicationFactor);
     assert_eq!(try_reassign(&mut controller, false, Some(&[1, 2, 3])), ErrorCode::None);
     let reassignment =
-        |topic: &str, partition| Reassignment { topic: topic.to_owned(), partition, replicas: Some(vec![1]) };
-    let partitions = vec![reassignment("t", 1), reassignment("u", 0), reassignment("t", -1)];
+        |topic: &str, partition| Reassignment { topic: topic.to_owned(), partition, replicas: Some(vec![BrokerId(1)]) };
+    let partitions =
+        vec![reassignment("t", PartitionId(1)), reassignment("u", PartitionId(0)), reassignment("t", PartitionId(-1))];
     let request = AlterPartitionReassignments { partitions, allow_replication_factor_change: true };
     let response = controller.handle(3, Request::AlterPartitionReassignments(request)).response;
     let Response::AlterPartitionReassignments(results) = response else { panic!("{response:?}") };
@@ -194,7 +203,7 @@ fn invalid_reassignments_return_kafka_error_codes() {
 #[test]
 fn placement_keeps_existing_replicas_and_adds_least_loaded() {
     let broker = |(id, rack, replicas): (i32, &str, u64)| BrokerCandidate {
-        id,
+        id: BrokerId(id),
         rack: Some(rack.to_owned()),
         load: BrokerLoad { leaders: 0, replicas },
         is_available: id != 5,
@@ -202,24 +211,41 @@ fn placement_keeps_existing_replicas_and_adds_least_loaded() {
     };
     let brokers = [(1, "a", 9), (2, "b", 4), (3, "b", 2), (4, "a", 0), (5, "c", 0)];
     let mut placement = ReplicaPlacer::new(brokers.into_iter().map(broker));
-    assert_eq!(placement.place(&[1], 2), Ok(vec![1, 3]), "the new replica is in another rack");
-    assert_eq!(placement.place(&[1, 2], 2), Ok(vec![1, 2]));
-    assert_eq!(placement.place(&[5, 2], 3), Ok(vec![5, 2, 4]), "an unavailable broker keeps its existing replica");
-    assert!(placement.place(&[5], 6).is_err());
+    assert_eq!(
+        placement.place(&[BrokerId(1)], 2),
+        Ok(vec![BrokerId(1), BrokerId(3)]),
+        "the new replica is in another rack"
+    );
+    assert_eq!(placement.place(&[BrokerId(1), BrokerId(2)], 2), Ok(vec![BrokerId(1), BrokerId(2)]));
+    assert_eq!(
+        placement.place(&[BrokerId(5), BrokerId(2)], 3),
+        Ok([5, 2, 4].map(BrokerId).to_vec()),
+        "an unavailable broker keeps its existing replica"
+    );
+    assert!(placement.place(&[BrokerId(5)], 6).is_err());
     assert!(placement.place(&[], 5).is_err());
 }
 
 fn key(controller: &Controller) -> PartitionKey {
-    PartitionKey { topic_id: controller.pending_image().topic("t").expect("the topic exists").id, index: 0 }
+    PartitionKey {
+        topic_id: controller.pending_image().topic("t").expect("the topic exists").id,
+        index: PartitionId(0),
+    }
 }
 
 /// Reports that a broker has compacted `t-0` below `offset`, and returns the offset of the resulting removal bound.
 fn report_compaction(controller: &mut Controller, broker_id: i32, partition_epoch: i32, offset: i64) -> Option<i64> {
     let key = key(controller);
-    let replicas = vec![CompactedReplica { topic_id: key.topic_id, partition: 0, partition_epoch, offset }];
-    let decision = controller.handle(3, Request::ReportCompaction(ReportCompaction { broker_id, replicas }));
+    let replicas = vec![CompactedReplica {
+        topic_id: key.topic_id,
+        partition: PartitionId(0),
+        partition_epoch,
+        offset: Offset(offset),
+    }];
+    let decision =
+        controller.handle(3, Request::ReportCompaction(ReportCompaction { broker_id: BrokerId(broker_id), replicas }));
     assert_eq!(decision.response, Response::ReportCompaction(Ok(())));
-    controller.pending_image().removal_bound(key).map(|bound| bound.offset)
+    controller.pending_image().removal_bound(key).map(|bound| bound.offset).map(i64::from)
 }
 
 #[test]
@@ -259,5 +285,5 @@ fn partition_that_is_reduced_to_one_replica_gets_a_removal_bound() {
     reassign(&mut controller, &[1, 2]);
     assert_eq!(controller.pending_image().removal_bound(key(&controller)), None);
     reassign(&mut controller, &[1]);
-    assert_eq!(controller.pending_image().removal_bound(key(&controller)).map(|bound| bound.offset), Some(0));
+    assert_eq!(controller.pending_image().removal_bound(key(&controller)).map(|bound| bound.offset), Some(Offset(0)));
 }

@@ -9,6 +9,7 @@ use chronik_metadata::image::DRAIN_CONFIG;
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::*;
 use chronik_metadata::{Image, Record, Response};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
 use uuid::Uuid;
 
 use crate::common::*;
@@ -18,7 +19,7 @@ const SESSION_MS: u64 = 9_000;
 /// A model of a cluster whose nodes join, register, send heartbeats and request promotion to voter as real nodes do.
 struct Cluster {
     controller: Controller,
-    epoch: i32,
+    epoch: LeaderEpoch,
     now_ms: u64,
     /// The data directory ID of each running node, by node ID.
     up: BTreeMap<i32, u128>,
@@ -40,10 +41,10 @@ impl Cluster {
             role: QuorumMember::VOTER,
             ..QuorumMember::default()
         };
-        image.apply(image.offset() + 1, 1, &[Record::QuorumMember(member)]);
+        image.apply(image.offset() + 1, LeaderEpoch(1), &[Record::QuorumMember(member)]);
         let mut cluster = Cluster {
-            controller: Controller::new(1, 1, image, ControllerConfig::default()),
-            epoch: 1,
+            controller: Controller::new(1, LeaderEpoch(1), image, ControllerConfig::default()),
+            epoch: LeaderEpoch(1),
             now_ms: 0,
             up: BTreeMap::from([(1, 1)]),
             down: BTreeMap::new(),
@@ -79,7 +80,7 @@ impl Cluster {
         let changes = records.iter().filter(|record| matches!(record, Record::QuorumMember(_))).count();
         assert!(changes == 0 || (changes == 1 && matches!(records[0], Record::QuorumMember(_))), "{records:?}");
         self.changes += changes;
-        let controller = self.image().controller().expect("a controller is active");
+        let controller = self.image().controller().expect("a controller is active").0;
         assert!(self.voters().contains(&controller), "the active controller is not a voter after {records:?}");
         assert!(self.has_majority(), "the quorum has no running majority after {records:?}");
         for record in records {
@@ -106,8 +107,14 @@ impl Cluster {
 
     fn join(&mut self, id: i32, has_log: bool) -> bool {
         let directory_id = Uuid::from_u128(self.up[&id]);
-        let request =
-            JoinQuorum { node_id: id, directory_id, host: format!("h{id}"), port: 9092, has_log, is_empty: !has_log };
+        let request = JoinQuorum {
+            node_id: BrokerId(id),
+            directory_id,
+            host: format!("h{id}"),
+            port: 9092,
+            has_log,
+            is_empty: !has_log,
+        };
         matches!(self.handle(Request::JoinQuorum(request)), Response::JoinQuorum(Ok(_)))
     }
 
@@ -149,19 +156,19 @@ impl Cluster {
     /// `broker.drain=true` and a voter without it is running.
     fn elect_controller(&mut self) {
         let may_lead = |id: &i32| self.up.contains_key(id);
-        let is_preferred = |id: &i32| may_lead(id) && !self.image().is_drained(*id);
-        let controller = self.image().controller().expect("a controller is active");
+        let is_preferred = |id: &i32| may_lead(id) && !self.image().is_drained(BrokerId(*id));
+        let controller = self.image().controller().expect("a controller is active").0;
         let voters = self.voters();
         let successor = voters.iter().find(|id| is_preferred(id)).or_else(|| voters.iter().find(|id| may_lead(id)));
         if is_preferred(&controller) || (may_lead(&controller) && successor.is_none_or(|id| !is_preferred(id))) {
             return;
         }
         let node_id = *successor.expect("a majority of voters is running");
-        self.epoch += 1;
+        self.epoch = self.epoch.next();
         self.controller = Controller::new(1, self.epoch, self.image().clone(), ControllerConfig::default());
-        let incarnation_id = self.image().broker(node_id).map_or(Uuid::nil(), |broker| broker.incarnation_id);
+        let incarnation_id = self.image().broker(BrokerId(node_id)).map_or(Uuid::nil(), |broker| broker.incarnation_id);
         self.handle(Request::Activate(Activate {
-            node_id,
+            node_id: BrokerId(node_id),
             cluster_id: "cluster".to_owned(),
             incarnation_id,
             ..Activate::default()
@@ -192,14 +199,14 @@ impl Cluster {
     }
 
     fn remove(&mut self, id: i32) -> Result<(), UnregisterBrokerError> {
-        match self.handle(Request::UnregisterBroker(UnregisterBroker { broker_id: id })) {
+        match self.handle(Request::UnregisterBroker(UnregisterBroker { broker_id: BrokerId(id) })) {
             Response::UnregisterBroker(removed) => removed,
             other => panic!("{other:?}"),
         }
     }
 
     fn drain(&mut self, id: i32, value: Option<&str>) {
-        self.handle(set_configs(ConfigResource::Broker(Some(id)), &[(DRAIN_CONFIG, value)]));
+        self.handle(set_configs(ConfigResource::Broker(Some(BrokerId(id))), &[(DRAIN_CONFIG, value)]));
     }
 }
 
@@ -213,7 +220,7 @@ fn decommission_removes_broker_and_quorum_member() {
     assert_eq!(cluster.voters(), ids(&[1, 2, 3]));
     cluster.stop(3);
     cluster.settle();
-    let decision = cluster.controller.handle(1, Request::UnregisterBroker(UnregisterBroker { broker_id: 3 }));
+    let decision = cluster.controller.handle(1, Request::UnregisterBroker(UnregisterBroker { broker_id: BrokerId(3) }));
     assert!(
         matches!(&decision.records[..], [Record::QuorumMember(removed), Record::UnregisterBroker(_)] if removed.role == 0)
     );
@@ -242,12 +249,18 @@ fn delayed_requests_do_not_restore_a_removed_node() {
     let members = cluster.image().quorum().count();
     let late = RegisterBroker { directory_id, previous_epoch: Some(9), ..register(3, 77, None) };
     let response = cluster.handle(Request::RegisterBroker(late));
-    assert_eq!(response, Response::RegisterBroker(Err(RegisterBrokerError::Removed(3))));
-    let late =
-        JoinQuorum { node_id: 3, directory_id, host: "h3".to_owned(), port: 9092, has_log: true, is_empty: false };
+    assert_eq!(response, Response::RegisterBroker(Err(RegisterBrokerError::Removed(BrokerId(3)))));
+    let late = JoinQuorum {
+        node_id: BrokerId(3),
+        directory_id,
+        host: "h3".to_owned(),
+        port: 9092,
+        has_log: true,
+        is_empty: false,
+    };
     let response = cluster.handle(Request::JoinQuorum(late.clone()));
-    assert_eq!(response, Response::JoinQuorum(Err(JoinQuorumError::Removed(3))));
-    assert_eq!((cluster.image().quorum().count(), cluster.image().broker(3).is_some()), (members, false));
+    assert_eq!(response, Response::JoinQuorum(Err(JoinQuorumError::Removed(BrokerId(3)))));
+    assert_eq!((cluster.image().quorum().count(), cluster.image().broker(BrokerId(3)).is_some()), (members, false));
     // With an empty disk, the removed node can join as a new member.
     let new = JoinQuorum { has_log: false, directory_id: Uuid::from_u128(99), ..late };
     assert!(matches!(cluster.handle(Request::JoinQuorum(new)), Response::JoinQuorum(Ok(_))));
@@ -257,12 +270,15 @@ fn delayed_requests_do_not_restore_a_removed_node() {
 fn unsafe_decommission_is_rejected() {
     use UnregisterBrokerError::{Controller, HasReplicas, NoMajority, NotFenced, Unknown};
     let mut cluster = Cluster::new(3);
-    assert_eq!(cluster.remove(9), Err(Unknown(9)));
-    assert_eq!(cluster.remove(1), Err(Controller(1)));
-    assert_eq!(cluster.remove(2), Err(NotFenced(2)));
-    let topic = NewTopic { assignments: vec![(0, vec![3]), (1, vec![3])], ..new_topic("t", -1, -1) };
+    assert_eq!(cluster.remove(9), Err(Unknown(BrokerId(9))));
+    assert_eq!(cluster.remove(1), Err(Controller(BrokerId(1))));
+    assert_eq!(cluster.remove(2), Err(NotFenced(BrokerId(2))));
+    let topic = NewTopic {
+        assignments: vec![(PartitionId(0), vec![BrokerId(3)]), (PartitionId(1), vec![BrokerId(3)])],
+        ..new_topic("t", -1, -1)
+    };
     create_topic(&mut cluster.controller, topic);
-    assert_eq!(cluster.remove(3), Err(HasReplicas { broker: 3, replicas: 2 }));
+    assert_eq!(cluster.remove(3), Err(HasReplicas { broker: BrokerId(3), replicas: 2 }));
     cluster.controller.handle(1, delete(vec![by_name("t")]));
     cluster.stop(3);
     cluster.settle();
@@ -294,7 +310,7 @@ fn drained_voter_is_replaced_by_an_observer() {
     assert_eq!(cluster.voters(), ids(&[1]));
     cluster.drain(1, Some("true"));
     cluster.settle();
-    assert_eq!((cluster.voters(), cluster.image().controller()), (ids(&[2]), Some(2)));
+    assert_eq!((cluster.voters(), cluster.image().controller()), (ids(&[2]), Some(BrokerId(2))));
 }
 
 /// Leadership moves off a broker with `broker.drain=true` as soon as another replica is in the ISR. If there is none,
@@ -303,7 +319,10 @@ fn drained_voter_is_replaced_by_an_observer() {
 fn leadership_moves_off_a_drained_broker() {
     let mut cluster = Cluster::new(3);
     for (name, replicas) in [("t", vec![2, 3]), ("alone", vec![2])] {
-        create_topic(&mut cluster.controller, NewTopic { assignments: vec![(0, replicas)], ..new_topic(name, -1, -1) });
+        create_topic(
+            &mut cluster.controller,
+            NewTopic { assignments: vec![assignment(0, &replicas)], ..new_topic(name, -1, -1) },
+        );
     }
     let leaders = |cluster: &Cluster| {
         ["t", "alone"].map(|name| cluster.image().topic(name).expect("the topic exists").partitions()[0].leader)
@@ -317,7 +336,7 @@ fn leadership_moves_off_a_drained_broker() {
     for name in ["u", "v", "w"] {
         create_topic(&mut cluster.controller, new_topic(name, 3, 2));
     }
-    assert_eq!(cluster.image().load(2).replicas, 2);
+    assert_eq!(cluster.image().load(BrokerId(2)).replicas, 2);
     // The drained broker (`broker.drain=true`) leads the partition only while the other replica is out of sync.
     cluster.stop(3);
     cluster.settle();
@@ -328,19 +347,19 @@ fn leadership_moves_off_a_drained_broker() {
     let (topic, epoch) =
         (image.topic("t").expect("the topic exists"), |id| image.broker(id).expect("the broker is registered").epoch);
     let request = AlterPartition {
-        broker_id: 2,
-        broker_epoch: epoch(2),
+        broker_id: BrokerId(2),
+        broker_epoch: epoch(BrokerId(2)),
         topic_id: topic.id,
-        partition: 0,
+        partition: PartitionId(0),
         leader_epoch: topic.partitions()[0].leader_epoch,
         partition_epoch: topic.partitions()[0].partition_epoch,
-        isr: vec![(2, -1), (3, epoch(3))],
+        isr: vec![(BrokerId(2), -1), (BrokerId(3), epoch(BrokerId(3)))],
     };
     assert_eq!(cluster.handle(Request::AlterPartition(request)), Response::AlterPartition(Ok(())));
     assert_eq!(leaders(&cluster), [3, 2]);
     cluster.drain(2, None);
     create_topic(&mut cluster.controller, new_topic("x", 3, 3));
-    assert_eq!(cluster.image().load(2).replicas, 5);
+    assert_eq!(cluster.image().load(BrokerId(2)).replicas, 5);
 }
 
 /// Nodes are randomly started, stopped, drained (`broker.drain`) and removed. A majority of voters must keep running.

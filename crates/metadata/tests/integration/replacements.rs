@@ -2,6 +2,7 @@
 
 use chronik_metadata::controller::{Controller, ControllerConfig};
 use chronik_metadata::request::*;
+use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
 
 use crate::common::*;
 
@@ -25,13 +26,13 @@ fn advance_time(controller: &mut Controller, from_ms: u64, to_ms: u64, up: &[i32
 }
 
 /// Returns the target replicas of each partition.
-fn targets(controller: &Controller) -> Vec<Vec<i32>> {
+fn targets(controller: &Controller) -> Vec<Vec<BrokerId>> {
     let topic = controller.pending_image().topic("t").expect("the topic exists");
     topic.partitions().iter().map(|partition| partition.target_replicas().collect()).collect()
 }
 
 fn replicas_on(controller: &Controller, id: i32) -> usize {
-    targets(controller).iter().filter(|target| target.contains(&id)).count()
+    targets(controller).iter().filter(|target| target.contains(&BrokerId(id))).count()
 }
 
 #[test]
@@ -47,7 +48,9 @@ fn offline_broker_is_replaced_after_the_timeout() {
     let loads = [1, 2, 3].map(|id| replicas_on(&controller, id));
     assert!(loads.iter().all(|load| (5..=6).contains(load)), "{loads:?}");
     let topic = controller.pending_image().topic("t").expect("the topic exists");
-    assert!(topic.partitions().iter().all(|partition| partition.has_replica_on(4) == partition.is_reassigning()));
+    assert!(
+        topic.partitions().iter().all(|partition| partition.has_replica_on(BrokerId(4)) == partition.is_reassigning())
+    );
 
     // The offline broker comes back before any new replica is in sync, so the reassignments away from it are canceled.
     send_heartbeat(&mut controller, TIMEOUT_MS + 13_000, heartbeat(4)).expect("the broker is registered");
@@ -69,7 +72,7 @@ fn new_controller_restarts_the_replacement_timeout() {
     let mut controller = cluster(3, false, 6);
     let before = targets(&controller);
     advance_time(&mut controller, 0, TIMEOUT_MS, &[2]);
-    let mut next = Controller::new(2, 2, controller.pending_image().clone(), ControllerConfig::default());
+    let mut next = Controller::new(2, LeaderEpoch(2), controller.pending_image().clone(), ControllerConfig::default());
     advance_time(&mut next, TIMEOUT_MS, 2 * TIMEOUT_MS - 3_000, &[2]);
     assert_eq!(targets(&next), before);
     advance_time(&mut next, 2 * TIMEOUT_MS - 3_000, 2 * TIMEOUT_MS + 3_000, &[2]);
@@ -90,7 +93,7 @@ fn no_replacement_if_impossible_disabled_or_drained() {
     assert_unchanged(cluster(3, false, 3), Some(never));
     assert_unchanged(
         cluster(3, false, 3),
-        Some(set_configs(ConfigResource::Broker(Some(3)), &[("broker.drain", Some("true"))])),
+        Some(set_configs(ConfigResource::Broker(Some(BrokerId(3))), &[("broker.drain", Some("true"))])),
     );
 }
 
@@ -124,21 +127,24 @@ fn registration_restarts_the_replacement_timeout() {
 #[test]
 fn in_sync_replacement_is_kept_when_one_of_two_brokers_returns() {
     let mut controller = with_brokers(1, 5, false);
-    create_topic(&mut controller, NewTopic { assignments: vec![(0, vec![1, 2, 3])], ..new_topic("t", -1, -1) });
+    create_topic(
+        &mut controller,
+        NewTopic { assignments: vec![(PartitionId(0), [1, 2, 3].map(BrokerId).to_vec())], ..new_topic("t", -1, -1) },
+    );
     advance_time(&mut controller, 0, TIMEOUT_MS + 12_000, &[4, 5]);
     assert_eq!(targets(&controller), [[1, 4, 5]]);
     let image = controller.pending_image().clone();
     let topic = image.topic("t").expect("the topic exists");
     let epoch = |id| image.broker(id).expect("the broker is registered").epoch;
-    let partition = topic.partition(0).expect("the partition exists");
+    let partition = topic.partition(PartitionId(0)).expect("the partition exists");
     let joined = AlterPartition {
-        broker_id: 1,
-        broker_epoch: epoch(1),
+        broker_id: BrokerId(1),
+        broker_epoch: epoch(BrokerId(1)),
         topic_id: topic.id,
-        partition: 0,
+        partition: PartitionId(0),
         leader_epoch: partition.leader_epoch,
         partition_epoch: partition.partition_epoch,
-        isr: vec![(1, epoch(1)), (4, epoch(4))],
+        isr: vec![(BrokerId(1), epoch(BrokerId(1))), (BrokerId(4), epoch(BrokerId(4)))],
     };
     let response = controller.handle(1, Request::AlterPartition(joined)).response;
     assert_eq!(response, Response::AlterPartition(Ok(())));
@@ -149,7 +155,7 @@ fn in_sync_replacement_is_kept_when_one_of_two_brokers_returns() {
             .pending_image()
             .topic("t")
             .expect("the topic exists")
-            .partition(0)
+            .partition(PartitionId(0))
             .expect("the partition exists")
             .isr(),
         [1, 4]
@@ -176,6 +182,6 @@ fn replacement_keeps_replicas_in_different_racks() {
     advance_time(&mut controller, 0, TIMEOUT_MS + 12_000, &[2, 3, 4, 5]);
     assert_eq!(replicas_on(&controller, 6), 0);
     for target in targets(&controller) {
-        assert_ne!(target[0] % 3, target[1] % 3, "{target:?}");
+        assert_ne!(target[0].0 % 3, target[1].0 % 3, "{target:?}");
     }
 }

@@ -5,6 +5,7 @@ use chronik_metadata::controller::{Controller, ControllerConfig};
 use chronik_metadata::image::Partition;
 use chronik_metadata::request::*;
 use chronik_metadata::{Image, Record};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
 
 use crate::common::*;
 
@@ -18,7 +19,10 @@ const HANDOVER_DELAY_MS: u64 = 500;
 /// controller's process.
 fn cluster() -> Controller {
     let mut controller = with_brokers(1, 3, false);
-    create_topic(&mut controller, NewTopic { assignments: vec![(0, vec![2, 3, 1])], ..new_topic("t", -1, -1) });
+    create_topic(
+        &mut controller,
+        NewTopic { assignments: vec![(PartitionId(0), [2, 3, 1].map(BrokerId).to_vec())], ..new_topic("t", -1, -1) },
+    );
     controller
 }
 
@@ -27,7 +31,7 @@ fn partition(image: &Image) -> &Partition {
 }
 
 fn is_fenced(controller: &Controller, id: i32) -> bool {
-    controller.pending_image().broker(id).expect("the broker is registered").fenced
+    controller.pending_image().broker(BrokerId(id)).expect("the broker is registered").fenced
 }
 
 fn set_min_isr(controller: &mut Controller, resource: ConfigResource, min: &str) {
@@ -54,10 +58,13 @@ fn session_expiry_fences_broker_and_elects_new_leader() {
     assert_eq!(partition(controller.pending_image()).leader, 2);
     advance_time(&mut controller, SESSION_MS, SESSION_MS, &[3]);
     assert!(is_fenced(&controller, 2) && !is_fenced(&controller, 3));
-    assert_eq!(controller.fencing_cause(2, SESSION_MS), FencingCause::SessionExpired { silence_ms: SESSION_MS });
+    assert_eq!(
+        controller.fencing_cause(BrokerId(2), SESSION_MS),
+        FencingCause::SessionExpired { silence_ms: SESSION_MS }
+    );
     let current = partition(controller.pending_image());
-    assert_eq!((current.leader, current.isr(), current.elr()), (3, &[3, 1][..], &[][..]));
-    assert_eq!((current.leader_epoch, current.partition_epoch), (1, 1));
+    assert_eq!((current.leader, current.isr(), current.elr()), (BrokerId(3), &[3, 1].map(BrokerId)[..], &[][..]));
+    assert_eq!((current.leader_epoch, current.partition_epoch), (LeaderEpoch(1), 1));
     // The returning broker is unfenced but stays out of the ISR until it catches up.
     send_heartbeat(&mut controller, SESSION_MS + 100, heartbeat(2)).expect("the broker is registered");
     assert!(!is_fenced(&controller, 2));
@@ -117,7 +124,8 @@ fn new_or_stalled_controller_grants_a_full_session() {
     assert_eq!((entries.len(), next_ms), (0, Some(60_000 + CHECK_INTERVAL_MS)));
     advance_time(&mut controller, 60_500, 60_000 + SESSION_MS - 500, &[]);
     assert!(!is_fenced(&controller, 2) && !is_fenced(&controller, 3));
-    let mut successor = Controller::new(1, 2, controller.pending_image().clone(), ControllerConfig::default());
+    let mut successor =
+        Controller::new(1, LeaderEpoch(2), controller.pending_image().clone(), ControllerConfig::default());
     advance_time(&mut controller, 60_000 + SESSION_MS, 60_000 + SESSION_MS, &[]);
     assert!(is_fenced(&controller, 2) && is_fenced(&controller, 3));
 
@@ -132,27 +140,32 @@ fn new_or_stalled_controller_grants_a_full_session() {
 #[test]
 fn unreachable_broker_stays_in_isr_until_peers_are_known_alive() {
     let mut before = cluster();
-    create_topic(&mut before, NewTopic { assignments: vec![(0, vec![2, 3])], ..new_topic("both", -1, -1) });
+    create_topic(
+        &mut before,
+        NewTopic { assignments: vec![(PartitionId(0), vec![BrokerId(2), BrokerId(3)])], ..new_topic("both", -1, -1) },
+    );
     let both = |controller: &Controller| {
         controller.pending_image().topic("both").expect("the topic exists").partitions()[0].clone()
     };
-    let mut controller = Controller::new(1, 2, before.pending_image().clone(), ControllerConfig::default());
-    controller.set_unreachable_brokers([3].into());
+    let mut controller =
+        Controller::new(1, LeaderEpoch(2), before.pending_image().clone(), ControllerConfig::default());
+    controller.set_unreachable_brokers([BrokerId(3)].into());
     advance_time(&mut controller, 0, SESSION_MS - 500, &[]);
     assert_eq!(both(&controller).isr(), [2, 3]);
     advance_time(&mut controller, SESSION_MS, SESSION_MS, &[]);
-    assert_eq!((both(&controller).isr(), both(&controller).elr()), (&[][..], &[2, 3][..]));
+    assert_eq!((both(&controller).isr(), both(&controller).elr()), (&[][..], &[2, 3].map(BrokerId)[..]));
     controller.set_unreachable_brokers([].into());
     send_heartbeat(&mut controller, SESSION_MS + 100, heartbeat(3)).expect("the broker is registered");
     report_logs(&mut controller, SESSION_MS + 100, 3, TRUSTED_LOG);
     assert_eq!(both(&controller).leader, 3);
     // Broker 2, the other ISR member, is now known to be alive, so the unreachable broker 3 is removed from the ISR
     // immediately.
-    let mut controller = Controller::new(1, 2, before.pending_image().clone(), ControllerConfig::default());
+    let mut controller =
+        Controller::new(1, LeaderEpoch(2), before.pending_image().clone(), ControllerConfig::default());
     send_heartbeat(&mut controller, 0, heartbeat(2)).expect("the broker is registered");
-    controller.set_unreachable_brokers([3].into());
+    controller.set_unreachable_brokers([BrokerId(3)].into());
     run_ticks(&mut controller, 100);
-    assert_eq!((both(&controller).leader, both(&controller).isr()), (2, &[2][..]));
+    assert_eq!((both(&controller).leader, both(&controller).isr()), (BrokerId(2), &[2].map(BrokerId)[..]));
 }
 
 #[test]
@@ -180,10 +193,13 @@ fn controlled_shutdown_waits_for_new_leaders() {
     for now_ms in [0, HANDOVER_DELAY_MS] {
         let response = send_heartbeat(&mut controller, now_ms, leave).expect("the broker is registered");
         assert!(!response.should_shut_down);
-        assert_eq!((partition(controller.pending_image()).leader, controller.pending_image().load(2).leaders), (3, 0));
+        assert_eq!(
+            (partition(controller.pending_image()).leader, controller.pending_image().load(BrokerId(2)).leaders),
+            (BrokerId(3), 0)
+        );
     }
     let response = send_heartbeat(&mut controller, HANDOVER_DELAY_MS + 100, leave).expect("the broker is registered");
-    assert_eq!(controller.fencing_cause(2, HANDOVER_DELAY_MS + 100), FencingCause::Shutdown);
+    assert_eq!(controller.fencing_cause(BrokerId(2), HANDOVER_DELAY_MS + 100), FencingCause::Shutdown);
     assert!(response.is_fenced && !response.should_shut_down, "broker 3 has not yet applied the leader change");
     send_heartbeat(&mut controller, HANDOVER_DELAY_MS + 200, heartbeat(3)).expect("the broker is registered");
     assert!(
@@ -206,13 +222,23 @@ fn leadership_moves_before_a_stopping_broker_is_fenced() {
         let state = partition(controller.pending_image());
         assert_eq!(
             (state.leader, state.leader_epoch, state.isr(), is_fenced(&controller, 2)),
-            (3, 1, &[2, 3, 1][..], false)
+            (BrokerId(3), LeaderEpoch(1), &[2, 3, 1].map(BrokerId)[..], false)
         );
     }
-    create_topic(&mut controller, NewTopic { assignments: vec![(0, vec![2, 3])], ..new_topic("new", -1, -1) });
-    assert_eq!(controller.pending_image().load(2).leaders, 0, "a stopping broker must not lead new partitions");
+    create_topic(
+        &mut controller,
+        NewTopic { assignments: vec![(PartitionId(0), vec![BrokerId(2), BrokerId(3)])], ..new_topic("new", -1, -1) },
+    );
+    assert_eq!(
+        controller.pending_image().load(BrokerId(2)).leaders,
+        0,
+        "a stopping broker must not lead new partitions"
+    );
     run_ticks(&mut controller, HANDOVER_DELAY_MS);
-    assert_eq!((partition(controller.pending_image()).isr(), is_fenced(&controller, 2)), (&[3, 1][..], true));
+    assert_eq!(
+        (partition(controller.pending_image()).isr(), is_fenced(&controller, 2)),
+        (&[3, 1].map(BrokerId)[..], true)
+    );
     // If all brokers are stopping, there is no new leader for clients to find, so fencing is immediate.
     send_heartbeat(&mut controller, HANDOVER_DELAY_MS, leave(3)).expect("the broker is registered");
     assert!(!is_fenced(&controller, 3));
@@ -232,30 +258,30 @@ fn only_isr_and_elr_members_are_elected() {
         (current.leader, current.isr().to_vec(), current.elr().to_vec())
     };
     send_heartbeat(&mut controller, 0, unready(2)).expect("the broker is registered");
-    assert_eq!(state(&controller), (3, vec![3, 1], vec![]));
+    assert_eq!(state(&controller), (BrokerId(3), vec![BrokerId(3), BrokerId(1)], vec![]));
     send_heartbeat(&mut controller, 0, unready(3)).expect("the broker is registered");
-    assert_eq!(state(&controller), (1, vec![1], vec![3]));
+    assert_eq!(state(&controller), (BrokerId(1), vec![BrokerId(1)], vec![BrokerId(3)]));
     send_heartbeat(&mut controller, 0, unready(1)).expect("the broker is registered");
-    assert_eq!(state(&controller), (-1, vec![], vec![3, 1]));
+    assert_eq!(state(&controller), (BrokerId::NONE, vec![], vec![BrokerId(3), BrokerId(1)]));
     send_heartbeat(&mut controller, 0, heartbeat(2)).expect("the broker is registered");
     report_logs(&mut controller, 0, 2, TRUSTED_LOG);
     assert_eq!(
         state(&controller),
-        (-1, vec![], vec![3, 1]),
+        (BrokerId::NONE, vec![], vec![BrokerId(3), BrokerId(1)]),
         "broker 2 may lack records that brokers 3 and 1 acknowledged"
     );
     send_heartbeat(&mut controller, 0, heartbeat(3)).expect("the broker is registered");
     report_logs(&mut controller, 0, 3, TRUSTED_LOG);
-    assert_eq!(state(&controller), (3, vec![3], vec![1]));
+    assert_eq!(state(&controller), (BrokerId(3), vec![BrokerId(3)], vec![BrokerId(1)]));
 
     // With `min.insync.replicas=1`, broker 3 can acknowledge records that broker 1 lacks, so the ELR is cleared.
     set_min_isr(&mut controller, ConfigResource::Topic("t".to_owned()), "1");
-    assert_eq!(state(&controller), (3, vec![3], vec![]));
+    assert_eq!(state(&controller), (BrokerId(3), vec![BrokerId(3)], vec![]));
     set_min_isr(&mut controller, ConfigResource::Topic("t".to_owned()), "2");
     send_heartbeat(&mut controller, 0, unready(3)).expect("the broker is registered");
     send_heartbeat(&mut controller, 0, heartbeat(1)).expect("the broker is registered");
     report_logs(&mut controller, 0, 1, TRUSTED_LOG);
-    assert_eq!(state(&controller), (-1, vec![], vec![3]));
+    assert_eq!(state(&controller), (BrokerId::NONE, vec![], vec![BrokerId(3)]));
 }
 
 #[test]
@@ -270,7 +296,7 @@ fn cluster_default_min_isr_applies_without_topic_override() {
 }
 
 fn epoch(controller: &Controller, id: i32) -> i64 {
-    controller.pending_image().broker(id).expect("the broker is registered").epoch
+    controller.pending_image().broker(BrokerId(id)).expect("the broker is registered").epoch
 }
 
 fn alter(controller: &mut Controller, request: &AlterPartition) -> Result<(), i16> {
@@ -290,13 +316,13 @@ fn broker_about_to_be_fenced_cannot_rejoin_isr() {
     controller.tick(HANDOVER_DELAY_MS);
     assert!(partition(controller.pending_image()).isr() == [2, 1] && !is_fenced(&controller, 3));
     let request = AlterPartition {
-        broker_id: 2,
+        broker_id: BrokerId(2),
         broker_epoch: epoch(&controller, 2),
         topic_id: controller.pending_image().topic("t").expect("the topic exists").id,
-        partition: 0,
-        leader_epoch: 0,
+        partition: PartitionId(0),
+        leader_epoch: LeaderEpoch(0),
         partition_epoch: 1,
-        isr: vec![(2, -1), (3, epoch(&controller, 3)), (1, epoch(&controller, 1))],
+        isr: vec![(BrokerId(2), -1), (BrokerId(3), epoch(&controller, 3)), (BrokerId(1), epoch(&controller, 1))],
     };
     assert_eq!(alter(&mut controller, &request), Err(107));
     // The broker withdraws its shutdown request.
@@ -309,25 +335,25 @@ fn isr_change_requires_current_epochs_and_valid_members() {
     let mut controller = cluster();
     let topic_id = controller.pending_image().topic("t").expect("the topic exists").id;
     let valid = AlterPartition {
-        broker_id: 2,
+        broker_id: BrokerId(2),
         broker_epoch: epoch(&controller, 2),
         topic_id,
-        partition: 0,
-        leader_epoch: 0,
+        partition: PartitionId(0),
+        leader_epoch: LeaderEpoch(0),
         partition_epoch: 0,
-        isr: vec![(2, -1), (3, epoch(&controller, 3))],
+        isr: vec![(BrokerId(2), -1), (BrokerId(3), epoch(&controller, 3))],
     };
     let rejected = [
         (AlterPartition { broker_epoch: 0, ..valid.clone() }, 77),
         (AlterPartition { topic_id: uuid::Uuid::nil(), ..valid.clone() }, 100),
-        (AlterPartition { partition: 1, ..valid.clone() }, 3),
-        (AlterPartition { leader_epoch: 1, ..valid.clone() }, 74),
+        (AlterPartition { partition: PartitionId(1), ..valid.clone() }, 3),
+        (AlterPartition { leader_epoch: LeaderEpoch(1), ..valid.clone() }, 74),
         (AlterPartition { partition_epoch: 1, ..valid.clone() }, 95),
-        (AlterPartition { broker_id: 3, broker_epoch: epoch(&controller, 3), ..valid.clone() }, 42),
-        (AlterPartition { isr: vec![(3, -1)], ..valid.clone() }, 42),
-        (AlterPartition { isr: vec![(2, -1), (2, -1)], ..valid.clone() }, 42),
-        (AlterPartition { isr: vec![(2, -1), (9, -1)], ..valid.clone() }, 42),
-        (AlterPartition { isr: vec![(2, -1), (3, 0)], ..valid.clone() }, 107),
+        (AlterPartition { broker_id: BrokerId(3), broker_epoch: epoch(&controller, 3), ..valid.clone() }, 42),
+        (AlterPartition { isr: vec![(BrokerId(3), -1)], ..valid.clone() }, 42),
+        (AlterPartition { isr: vec![(BrokerId(2), -1), (BrokerId(2), -1)], ..valid.clone() }, 42),
+        (AlterPartition { isr: vec![(BrokerId(2), -1), (BrokerId(9), -1)], ..valid.clone() }, 42),
+        (AlterPartition { isr: vec![(BrokerId(2), -1), (BrokerId(3), 0)], ..valid.clone() }, 107),
     ];
     for (request, code) in rejected {
         assert_eq!(alter(&mut controller, &request), Err(code), "{request:?}");
@@ -335,7 +361,10 @@ fn isr_change_requires_current_epochs_and_valid_members() {
     assert_eq!(partition(controller.pending_image()).isr(), [2, 3, 1]);
     assert_eq!(alter(&mut controller, &valid), Ok(()));
     let current = partition(controller.pending_image());
-    assert_eq!((current.isr(), current.leader, current.leader_epoch, current.partition_epoch), (&[2, 3][..], 2, 0, 1));
+    assert_eq!(
+        (current.isr(), current.leader, current.leader_epoch, current.partition_epoch),
+        (&[2, 3].map(BrokerId)[..], BrokerId(2), LeaderEpoch(0), 1)
+    );
     assert_eq!(alter(&mut controller, &valid), Err(95), "a repeated request has a stale partition epoch");
 }
 
@@ -350,15 +379,19 @@ fn fencing_100_000_replicas_is_batched_and_survives_failover() {
     let in_sync = |image: &Image| {
         let partitions = || image.topics().flat_map(|topic| topic.partitions());
         assert!(partitions().all(|partition| partition.isr().contains(&partition.leader)));
-        partitions().filter(|partition| partition.isr().contains(&2)).count()
+        partitions().filter(|partition| partition.isr().contains(&BrokerId(2))).count()
     };
     assert_eq!(in_sync(controller.pending_image()), 100_000);
     let unready = |image: &Image| BrokerHeartbeat { want_fence: true, ..heartbeat(2)(image) };
     let (mut remaining, mut entries) = (100_000, 0);
     while !is_fenced(&controller, 2) {
         if entries % 3 == 0 {
-            controller =
-                Controller::new(1, 2 + entries, controller.pending_image().clone(), ControllerConfig::default());
+            controller = Controller::new(
+                1,
+                LeaderEpoch(2 + entries),
+                controller.pending_image().clone(),
+                ControllerConfig::default(),
+            );
             let committed = controller.pending_image().clone();
             controller.heartbeat(0, &committed, unready(&committed)).expect("the broker is registered");
         }
@@ -372,7 +405,7 @@ fn fencing_100_000_replicas_is_batched_and_survives_failover() {
         (remaining, entries) = (now_remaining, entries + 1);
     }
     assert!((8..40).contains(&entries), "{entries} entries");
-    assert_eq!(controller.pending_image().load(2).leaders, 0);
+    assert_eq!(controller.pending_image().load(BrokerId(2)).leaders, 0);
 }
 
 /// Sends heartbeats with the given disk states for brokers 1 to 3. Returns the brokers whose responses have
@@ -395,7 +428,11 @@ fn low_disk_moves_leadership_and_full_disk_fences() {
     {
         assert_eq!(report_disks(&mut controller, [Writable, disk, Writable]), fenced_for_disk);
         let current = partition(controller.pending_image());
-        assert_eq!((current.leader, current.isr(), is_fenced(&controller, 2)), (3, isr, disk == Full), "{disk:?}");
+        assert_eq!(
+            (current.leader, current.isr(), is_fenced(&controller, 2)),
+            (BrokerId(3), &BrokerId::from_integers(isr)[..], disk == Full),
+            "{disk:?}"
+        );
     }
 }
 
@@ -442,7 +479,7 @@ fn slow_disk_stays_fenced_for_ten_seconds_after_it_recovers() {
 fn new_controller_does_not_unfence_a_slow_disk() {
     let (mut old, sync_latency) = (cluster(), SyncLatency { sustained_ms: 500, peak_ms: 500 });
     assert_eq!(report_latencies(&mut old, 0, [(0, 1), (500, 500), (0, 1)]), [2]);
-    let mut controller = Controller::new(2, 2, old.pending_image().clone(), ControllerConfig::default());
+    let mut controller = Controller::new(2, LeaderEpoch(2), old.pending_image().clone(), ControllerConfig::default());
     send_heartbeat(&mut controller, 0, |image| BrokerHeartbeat { sync_latency, ..heartbeat(2)(image) })
         .expect("the broker is registered");
     assert!(is_fenced(&controller, 2));

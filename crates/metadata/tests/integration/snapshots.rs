@@ -4,6 +4,7 @@ use chronik_metadata::record::{FeatureLevel, Record};
 use chronik_metadata::request::ConfigResource;
 use chronik_metadata::snapshot::{self, SnapshotError, SnapshotHeader};
 use chronik_metadata::{Image, controller::Controller};
+use chronik_protocol::types::{LeaderEpoch, Offset};
 
 use crate::common::*;
 
@@ -29,20 +30,23 @@ fn fix_crc(mut bytes: Vec<u8>) -> Vec<u8> {
 #[test]
 fn the_layout_is_pinned() {
     let mut image = Image::default();
-    image.apply(7, 3, &[Record::FeatureLevel(FeatureLevel { level: 1 })]);
+    image.apply(Offset(7), LeaderEpoch(3), &[Record::FeatureLevel(FeatureLevel { level: 1 })]);
     let hex: String = snapshot::encode(&image).iter().map(|byte| format!("{byte:02x}")).collect();
     let header = "4348524f4e494b00_0001_00000001_0000000000000007_00000003_0000000000000001";
     assert_eq!(hex, format!("{header}_00000005_0002010801_CRC").replace('_', "").replace("CRC", &hex[hex.len() - 8..]));
     let bytes = snapshot::encode(&image);
     assert_eq!(bytes[bytes.len() - 4..], crc32c::crc32c(&bytes[..bytes.len() - 4]).to_be_bytes());
-    let expected = SnapshotHeader { feature_level: 1, last_offset: 7, epoch: 3, records: 1 };
+    let expected = SnapshotHeader { feature_level: 1, last_offset: Offset(7), epoch: LeaderEpoch(3), records: 1 };
     assert_eq!(snapshot::decode_header(&bytes), Ok(expected));
 }
 
 #[test]
 fn empty_image_round_trips() {
     let loaded = snapshot::decode(&snapshot::encode(&Image::default())).expect("the snapshot decodes");
-    assert_eq!((loaded.offset(), loaded.epoch(), loaded.hash()), (-1, -1, Image::default().hash()));
+    assert_eq!(
+        (loaded.offset(), loaded.epoch(), loaded.hash()),
+        (Offset::UNKNOWN, LeaderEpoch::UNKNOWN, Image::default().hash())
+    );
 }
 
 #[test]

@@ -4,6 +4,7 @@
 use chronik_metadata::Record;
 use chronik_metadata::controller::{Controller, ControllerConfig, ElectionKind};
 use chronik_metadata::request::*;
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 
 use crate::common::*;
 
@@ -17,7 +18,7 @@ const RESTARTED: u128 = 7;
 fn cluster(brokers: i32) -> Controller {
     let mut controller = with_brokers(1, brokers, false);
     controller.handle(1, set_configs(ConfigResource::Broker(None), &[("min.insync.replicas", Some("2"))]));
-    let assignments = vec![(0, (1..=brokers).collect())];
+    let assignments = vec![(PartitionId(0), (1..=brokers).map(BrokerId).collect())];
     create_topic(&mut controller, NewTopic { assignments, ..new_topic("t", -1, -1) });
     controller
 }
@@ -25,14 +26,16 @@ fn cluster(brokers: i32) -> Controller {
 /// Returns the leader, ISR and ELR of `t-0`.
 fn state(controller: &Controller) -> (i32, Vec<i32>, Vec<i32>) {
     let partition = &controller.pending_image().topic("t").expect("the topic exists").partitions()[0];
-    (partition.leader, partition.isr().to_vec(), partition.elr().to_vec())
+    (partition.leader.0, BrokerId::to_integers(partition.isr()), BrokerId::to_integers(partition.elr()))
 }
 
 /// Returns the controller of a new process on node 1, whose broker has not registered yet.
 fn restart_controller(before: &Controller) -> Controller {
-    let mut controller = Controller::new(1, 2, before.pending_image().clone(), ControllerConfig::default());
+    let mut controller =
+        Controller::new(1, LeaderEpoch(2), before.pending_image().clone(), ControllerConfig::default());
     let incarnation_id = uuid::Uuid::from_u128(RESTARTED);
-    let activate = Activate { node_id: 1, cluster_id: "cluster".to_owned(), incarnation_id, ..Activate::default() };
+    let activate =
+        Activate { node_id: BrokerId(1), cluster_id: "cluster".to_owned(), incarnation_id, ..Activate::default() };
     controller.handle(1, Request::Activate(activate));
     controller
 }
@@ -63,16 +66,21 @@ fn after_power_loss(returned: &[i32]) -> Controller {
 }
 
 fn crashed(end_offset: i64) -> LogSummary {
-    LogSummary { trust: LogTrust::Crashed, last_epoch: 0, end_offset }
+    LogSummary { trust: LogTrust::Crashed, last_epoch: LeaderEpoch(0), end_offset: Offset(end_offset) }
 }
 
 /// Returns a broker's report for `t-0` in its current leader epoch, whether or not the partition has a leader.
 fn request(controller: &Controller, broker_id: i32, log: LogSummary) -> ReportLogs {
     let image = controller.pending_image();
     let topic = image.topic("t").expect("the topic exists");
-    let report = LogReport { topic_id: topic.id, partition: 0, leader_epoch: topic.partitions()[0].leader_epoch, log };
-    let broker_epoch = image.broker(broker_id).expect("the broker is registered").epoch;
-    ReportLogs { broker_id, broker_epoch, reports: vec![report] }
+    let report = LogReport {
+        topic_id: topic.id,
+        partition: PartitionId(0),
+        leader_epoch: topic.partitions()[0].leader_epoch,
+        log,
+    };
+    let broker_epoch = image.broker(BrokerId(broker_id)).expect("the broker is registered").epoch;
+    ReportLogs { broker_id: BrokerId(broker_id), broker_epoch, reports: vec![report] }
 }
 
 #[test]
@@ -82,7 +90,7 @@ fn restarted_local_broker_leaves_the_isr_before_it_registers() {
     advance_time(&mut controller, 0, SESSION_MS, &[2, 3]);
     assert!(try_register(&mut controller, 1, RESTARTED));
     assert_eq!(state(&controller), (2, vec![2, 3], vec![]));
-    assert!(controller.pending_image().broker(1).is_some_and(|broker| !broker.fenced));
+    assert!(controller.pending_image().broker(BrokerId(1)).is_some_and(|broker| !broker.fenced));
     assert!(!try_register(&mut controller, 1, 1), "the previous process cannot return");
 }
 
@@ -127,7 +135,7 @@ fn reports_from_an_earlier_process_or_leader_epoch_do_not_count() {
     let stale_broker = request(&controller, 2, crashed(100));
     assert!(try_register(&mut controller, 2, RESTARTED));
     let mut stale_leader = request(&controller, 2, crashed(100));
-    stale_leader.reports[0].leader_epoch -= 1;
+    stale_leader.reports[0].leader_epoch.0 -= 1;
     for stale in [stale_broker, stale_leader] {
         controller.handle(1, Request::ReportLogs(stale));
     }
@@ -140,7 +148,9 @@ fn reports_from_an_earlier_process_or_leader_epoch_do_not_count() {
 #[test]
 fn log_with_an_epoch_that_no_leader_had_loses() {
     let mut controller = after_power_loss(&[1, 2, 3]);
-    for (id, log) in [(1, LogSummary { last_epoch: 1, ..crashed(10) }), (2, crashed(100)), (3, crashed(100))] {
+    for (id, log) in
+        [(1, LogSummary { last_epoch: LeaderEpoch(1), ..crashed(10) }), (2, crashed(100)), (3, crashed(100))]
+    {
         report_logs(&mut controller, SESSION_MS, id, log);
     }
     assert_eq!(state(&controller).0, 2);
@@ -168,7 +178,10 @@ fn incomplete_replica_outside_the_isr_gets_one_new_leader_epoch_per_report() {
     for _ in 0..2 {
         controller.handle(1, Request::ReportLogs(report.clone()));
         let partition = &controller.pending_image().topic("t").expect("the topic exists").partitions()[0];
-        assert_eq!((partition.leader, partition.leader_epoch, partition.isr()), (1, 1, &[1, 2][..]));
+        assert_eq!(
+            (partition.leader, partition.leader_epoch, partition.isr()),
+            (BrokerId(1), LeaderEpoch(1), &[1, 2].map(BrokerId)[..])
+        );
     }
 }
 
@@ -185,7 +198,7 @@ fn elections_for_many_partitions_are_split_into_bounded_entries() {
     let (entries, _) = run_ticks(&mut controller, SESSION_MS);
     let size = |records: &Vec<Record>| records.iter().map(Record::encoded_len).sum::<usize>();
     assert!(entries.len() > 1 && entries.iter().all(|records| size(records) < 600_000));
-    assert_eq!(controller.pending_image().load(1).leaders, 30_000);
+    assert_eq!(controller.pending_image().load(BrokerId(1)).leaders, 30_000);
 }
 
 /// The leader could otherwise lose its disk before another replica has joined the ISR, and leave no eligible replica.
@@ -193,13 +206,17 @@ fn elections_for_many_partitions_are_split_into_bounded_entries() {
 fn partition_that_is_created_below_the_minimum_isr_has_its_other_replicas_in_the_elr() {
     let mut controller = cluster(3);
     advance_time(&mut controller, 0, SESSION_MS, &[1]);
-    for (name, min_isr, elr) in [("strict", "2", &[2, 3][..]), ("lenient", "1", &[])] {
+    for (name, min_isr, elr) in [("strict", "2", &[2, 3].map(BrokerId)[..]), ("lenient", "1", &[])] {
         let configs = vec![("min.insync.replicas".to_owned(), min_isr.to_owned())];
         create_topic(
             &mut controller,
-            NewTopic { assignments: vec![(0, vec![1, 2, 3])], configs, ..new_topic(name, -1, -1) },
+            NewTopic {
+                assignments: vec![(PartitionId(0), [1, 2, 3].map(BrokerId).to_vec())],
+                configs,
+                ..new_topic(name, -1, -1)
+            },
         );
         let partition = &controller.pending_image().topic(name).expect("the topic exists").partitions()[0];
-        assert_eq!((partition.isr(), partition.elr()), (&[1][..], elr), "{name}");
+        assert_eq!((partition.isr(), partition.elr()), (&[BrokerId(1)][..], elr), "{name}");
     }
 }

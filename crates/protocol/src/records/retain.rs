@@ -6,12 +6,13 @@ use super::{Limits, RecordsError, codec_of, next_record, parse};
 use crate::batch::{self, BatchHeader, Compression, HEADER_LEN, LOG_OVERHEAD};
 use crate::builder::{put_varint, varint_len};
 use crate::compression;
+use crate::types::Offset;
 
 /// A record that compaction can keep or remove.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidate<'a> {
     /// The absolute offset in the partition.
-    pub offset: i64,
+    pub offset: Offset,
     /// The key, or `None` if it is null.
     pub key: Option<&'a [u8]>,
     /// Whether the value is null, which marks the key as deleted.

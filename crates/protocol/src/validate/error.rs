@@ -3,6 +3,7 @@
 use crate::compression::DecompressError;
 use crate::error::ErrorCode;
 use crate::records::RecordsError;
+use crate::types::Offset;
 
 /// An entry in a partition's `record_errors` in the Produce response (KIP-467).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +49,7 @@ pub enum InvalidBatch {
     ZstdVersion(i16),
     /// The base offset is not 0.
     #[error("the base offset of a produced record batch must be 0, but it is {0}")]
-    BaseOffset(i64),
+    BaseOffset(Offset),
     /// The batch exceeds `max.message.bytes`.
     #[error("record batch of {size} bytes is larger than max.message.bytes ({max})")]
     TooLarge {

@@ -8,6 +8,7 @@ use chronik_protocol::batch::{self, BatchHeader, Compression, HEADER_LEN};
 use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::compression::{compress, decompress};
 use chronik_protocol::records::{self, Limits};
+use chronik_protocol::types::Offset;
 use chronik_protocol::validate::{ProduceRules, TopicCompression, validate};
 
 use crate::records_support;
@@ -87,7 +88,7 @@ fn corrupt_batches_never_panic() {
         {
             header.batch_length = (bytes.len() - batch::LOG_OVERHEAD) as i32;
             header.magic = 2;
-            header.base_offset = 0;
+            header.base_offset = Offset(0);
             bytes = records_support::assemble(header, &bytes[HEADER_LEN..]).to_vec();
         }
         let rules = ProduceRules {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use chronik_protocol::batch::{BatchHeader, Compression, HEADER_LEN, crc_of};
 use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::records::{self, Limits, Record};
+use chronik_protocol::types::{LeaderEpoch, Offset};
 
 use crate::records_support;
 use crate::records_support::CODECS;
@@ -22,7 +23,11 @@ fn read(batch: &[u8]) -> Vec<Record> {
 
 /// Returns a batch with the keys `k0` to `k8` at offsets 100 to 108. Every third record is a tombstone.
 fn batch(codec: Compression) -> Bytes {
-    let mut builder = BatchBuilder::new().base_offset(100).leader_epoch(3).producer(7, 1, 40).compression(codec, None);
+    let mut builder = BatchBuilder::new()
+        .base_offset(Offset(100))
+        .leader_epoch(LeaderEpoch(3))
+        .producer(7, 1, 40)
+        .compression(codec, None);
     for i in 0..9_i64 {
         let value = (i % 3 != 0).then_some(&b"a value"[..]);
         builder.push(5000 - 10 * i, Some(format!("k{i}").as_bytes()), value, &[("h", Some(b"1")), ("h", None)]);
@@ -39,12 +44,12 @@ fn retain(batch: &[u8], keep: impl FnMut(records::Candidate<'_>) -> bool) -> Opt
 fn retained_records_and_offset_range_are_preserved() {
     for codec in CODECS {
         let before = batch(codec);
-        let after = retain(&before, |record| record.offset % 2 == 1).expect("the batch should be rewritten");
-        let kept: Vec<_> = read(&before).into_iter().filter(|record| record.offset % 2 == 1).collect();
+        let after = retain(&before, |record| record.offset.0 % 2 == 1).expect("the batch should be rewritten");
+        let kept: Vec<_> = read(&before).into_iter().filter(|record| record.offset.0 % 2 == 1).collect();
         assert_eq!(read(&after), kept, "{codec:?}");
         let (old, new) = (header_of(&before), header_of(&after));
-        assert_eq!((new.base_offset, new.last_offset(), new.last_sequence()), (100, 108, 48));
-        assert_eq!((new.producer_id, new.partition_leader_epoch), (7, 3));
+        assert_eq!((new.base_offset, new.last_offset(), new.last_sequence()), (Offset(100), Offset(108), 48));
+        assert_eq!((new.producer_id, new.partition_leader_epoch), (7, LeaderEpoch(3)));
         assert_eq!((new.compression(), new.max_timestamp), (old.compression(), 4990));
     }
 }
@@ -70,7 +75,7 @@ fn empty_batch_keeps_its_offset_range() {
     for codec in CODECS {
         let empty = retain(&batch(codec), |_| false).expect("the batch should be rewritten");
         assert_eq!((empty.len(), read(&empty)), (HEADER_LEN, vec![]));
-        assert_eq!((header_of(&empty).next_offset(), header_of(&empty).max_timestamp), (109, 5000));
+        assert_eq!((header_of(&empty).next_offset(), header_of(&empty).max_timestamp), (Offset(109), 5000));
         assert_eq!(retain(&empty, |_| false), None, "an empty batch should not be rewritten again");
     }
 }

@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use chronik_protocol::batch::{BatchHeader, Compression, HEADER_LEN};
 use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::records::{self, Limits, Record, RecordFault, RecordHeader, RecordMeta, RecordsError};
+use chronik_protocol::types::{LeaderEpoch, Offset};
 use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::records as reference;
 
@@ -16,7 +17,14 @@ const LIMITS: Limits = Limits { max_output_bytes: 4 << 20 };
 
 fn record(offset: i64, timestamp: i64, key: Option<&[u8]>, value: Option<&[u8]>) -> Record {
     let bytes = |b: &[u8]| Bytes::copy_from_slice(b);
-    Record { offset, timestamp, attributes: 0, key: key.map(bytes), value: value.map(bytes), headers: vec![] }
+    Record {
+        offset: Offset(offset),
+        timestamp,
+        attributes: 0,
+        key: key.map(bytes),
+        value: value.map(bytes),
+        headers: vec![],
+    }
 }
 
 fn small() -> Vec<Record> {
@@ -69,7 +77,7 @@ fn batches_written_by_apache_kafka_are_decoded() {
 fn records_use_the_batch_append_time_and_base_offset() {
     let records = read(&vector("append-time.transactional"), LIMITS).expect("the records should be readable");
     let seen: Vec<_> = records.iter().map(|r| (r.offset, r.timestamp)).collect();
-    assert_eq!(seen, [(500, 123_456_789), (501, 123_456_789), (502, 123_456_789)]);
+    assert_eq!(seen, [(Offset(500), 123_456_789), (Offset(501), 123_456_789), (Offset(502), 123_456_789)]);
 }
 
 #[test]
@@ -77,8 +85,8 @@ fn builder_output_matches_apache_kafka() {
     assert_eq!(records_support::small_batch(Compression::None), vector("small.none"));
 
     let mut builder = BatchBuilder::new()
-        .base_offset(500)
-        .leader_epoch(7)
+        .base_offset(Offset(500))
+        .leader_epoch(LeaderEpoch(7))
         .producer(9, 1, 0)
         .transactional()
         .log_append_time(123_456_789);
@@ -92,7 +100,12 @@ fn builder_output_matches_apache_kafka() {
     }
     assert_eq!(builder.build().expect("the batch should build"), vector("append-time.transactional"));
 
-    let mut marker = BatchBuilder::new().base_offset(42).leader_epoch(5).producer(9, 1, -1).transactional().control();
+    let mut marker = BatchBuilder::new()
+        .base_offset(Offset(42))
+        .leader_epoch(LeaderEpoch(5))
+        .producer(9, 1, -1)
+        .transactional()
+        .control();
     marker.push(1234, Some(&[0, 0, 0, 1]), Some(&[0, 0, 0, 0, 0, 3]), &[]);
     assert_eq!(marker.build().expect("the batch should build"), vector("marker.commit"));
 }
@@ -112,7 +125,7 @@ fn random_records(rng: &mut Rng) -> Vec<Record> {
                 .collect();
             let timestamp = 1_700_000_000_000 + rng.below(1 << 30) as i64 - (1 << 29);
             let (key, value) = (field(rng), field(rng));
-            Record { offset, timestamp, attributes: 0, key, value, headers }
+            Record { offset: Offset(offset), timestamp, attributes: 0, key, value, headers }
         })
         .collect()
 }
@@ -125,7 +138,7 @@ fn build(records: &[Record], codec: Compression) -> Bytes {
             .iter()
             .map(|h| (std::str::from_utf8(&h.key).expect("header keys should be UTF-8"), h.value.as_deref()))
             .collect();
-        builder.push_at(r.offset as i32, r.timestamp, r.key.as_deref(), r.value.as_deref(), &headers);
+        builder.push_at(r.offset.0 as i32, r.timestamp, r.key.as_deref(), r.value.as_deref(), &headers);
     }
     builder.build().expect("the batch should build")
 }
@@ -158,7 +171,7 @@ fn to_library_record(record: &Record) -> reference::Record {
         producer_id: -1,
         producer_epoch: -1,
         timestamp_type: reference::TimestampType::Creation,
-        offset: record.offset,
+        offset: record.offset.0,
         sequence: -1,
         timestamp: record.timestamp,
         key: record.key.clone(),
@@ -173,7 +186,7 @@ fn to_library_record(record: &Record) -> reference::Record {
 
 fn from_library_record(record: reference::Record) -> Record {
     Record {
-        offset: record.offset,
+        offset: Offset(record.offset),
         timestamp: record.timestamp,
         attributes: 0,
         key: record.key,
@@ -190,7 +203,7 @@ fn batches_interoperate_with_the_kafka_protocol_crate() {
     for _ in 0..300 {
         let mut records = random_records(&mut rng);
         // The offsets must be consecutive, because the `kafka-protocol` crate's encoder starts a new batch at a gap.
-        records.iter_mut().enumerate().for_each(|(i, r)| r.offset = i as i64);
+        records.iter_mut().enumerate().for_each(|(i, r)| r.offset = Offset(i as i64));
         let library_records: Vec<_> = records.iter().map(to_library_record).collect();
         let mut encoded = BytesMut::new();
         reference::RecordBatchEncoder::encode(&mut encoded, library_records.iter(), &options)

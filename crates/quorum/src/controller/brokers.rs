@@ -31,23 +31,23 @@ pub(crate) fn report_changes(
             // The controller's periodic checks remove replicas only from brokers that have been offline longer than
             // `broker.replacement.timeout.ms`.
             Record::PartitionChange(change) => {
-                let removing = change.removing.iter().flat_map(|removing| &removing.ids);
-                let is_fenced = |node: &&BrokerId| image.broker(**node).is_some_and(|broker| broker.fenced);
-                removing.filter(is_fenced).for_each(|node| *replaced.entry(*node).or_default() += 1);
+                let removing = change.removing.iter().flat_map(|removing| &removing.ids).copied().map(BrokerId);
+                let is_fenced = |node: &BrokerId| image.broker(*node).is_some_and(|broker| broker.fenced);
+                removing.filter(is_fenced).for_each(|node| *replaced.entry(node).or_default() += 1);
                 continue;
             }
             _ => continue,
         };
-        let node = broker.broker_id;
+        let node = BrokerId(broker.broker_id);
         let cause = broker.fenced.then(|| fencing_cause(node));
         match cause {
-            None => tracing::info!(node, "broker unfenced"),
-            Some(FencingCause::Shutdown) => tracing::info!(node, "broker fenced: it is shutting down"),
-            Some(FencingCause::Restarted) => tracing::info!(node, "broker fenced: its process has been restarted"),
-            Some(FencingCause::Disk) => tracing::warn!(node, "broker fenced: its disk is full, slow or failed"),
-            Some(FencingCause::Unreachable) => tracing::warn!(node, "broker fenced: it is unreachable"),
+            None => tracing::info!(%node, "broker unfenced"),
+            Some(FencingCause::Shutdown) => tracing::info!(%node, "broker fenced: it is shutting down"),
+            Some(FencingCause::Restarted) => tracing::info!(%node, "broker fenced: its process has been restarted"),
+            Some(FencingCause::Disk) => tracing::warn!(%node, "broker fenced: its disk is full, slow or failed"),
+            Some(FencingCause::Unreachable) => tracing::warn!(%node, "broker fenced: it is unreachable"),
             Some(FencingCause::SessionExpired { silence_ms }) => {
-                tracing::warn!(node, "broker fenced: no heartbeat for {silence_ms} ms")
+                tracing::warn!(%node, "broker fenced: no heartbeat for {silence_ms} ms")
             }
         }
         if matches!(cause, Some(FencingCause::Unreachable | FencingCause::SessionExpired { .. })) {
@@ -56,7 +56,7 @@ pub(crate) fn report_changes(
     }
     for (node, partitions) in replaced {
         tracing::warn!(
-            node,
+            %node,
             partitions,
             "broker has been offline longer than broker.replacement.timeout.ms; reassigning its replicas to other \
              brokers"
@@ -83,25 +83,25 @@ pub(crate) fn report_elections(elections: &[Election], image: &Image, metrics: &
         let logs = logs.iter().map(describe).collect::<Vec<_>>().join("; ");
         match kind {
             ElectionKind::Verified => {
-                tracing::info!(topic, partition, leader, logs, "the ISR was empty; elected the most complete replica")
+                tracing::info!(topic, %partition, %leader, logs, "the ISR was empty; elected the most complete replica")
             }
             ElectionKind::Unverified => tracing::warn!(
                 topic,
-                partition,
-                leader,
+                %partition,
+                %leader,
                 logs,
                 "elected a replica that crashed, without waiting any longer for the other eligible replicas; if its \
                  log lost records in the crash, the other replicas will truncate them too"
             ),
             ElectionKind::Incomplete => tracing::error!(
                 topic,
-                partition,
-                leader,
+                %partition,
+                %leader,
                 logs,
                 "every eligible replica has lost records; elected the most complete replica, which may be missing \
                  acknowledged records"
             ),
-            ElectionKind::Unclean => tracing::warn!(topic, partition, leader, logs, "{UNCLEAN_ELECTION}"),
+            ElectionKind::Unclean => tracing::warn!(topic, %partition, %leader, logs, "{UNCLEAN_ELECTION}"),
         }
     }
     for (kind, count) in counts.into_iter().filter(|(kind, count)| !kind.is_unclean() && *count > MAX_LOGGED_ELECTIONS)
@@ -116,7 +116,7 @@ pub(crate) fn report_unclean_elections(elections: &[ElectedLeader], image: &Imag
     for ElectedLeader { topic_id, partition, result } in elections {
         if let (Ok(leader), Some(topic)) = (result, image.topic_by_id(*topic_id)) {
             metrics.unclean_elections.fetch_add(1, Ordering::Relaxed);
-            tracing::warn!(topic = topic.name(), partition, leader, "{UNCLEAN_ELECTION}");
+            tracing::warn!(topic = topic.name(), %partition, %leader, "{UNCLEAN_ELECTION}");
         }
     }
 }

@@ -128,19 +128,28 @@ impl ControllerHandle {
             ForwardedRequest::Members => {
                 let controller = self.clone();
                 Some(Box::pin(async move {
-                    encode(&ForwardedResponse { offset: -1, result: controller.request_members(true).await })
+                    encode(&ForwardedResponse {
+                        offset: Offset::UNKNOWN,
+                        result: controller.request_members(true).await,
+                    })
                 }))
             }
             ForwardedRequest::Time(report) => {
                 let controller = self.clone();
                 Some(Box::pin(async move {
-                    encode(&ForwardedResponse { offset: -1, result: controller.send_time(report, true).await })
+                    encode(&ForwardedResponse {
+                        offset: Offset::UNKNOWN,
+                        result: controller.send_time(report, true).await,
+                    })
                 }))
             }
             ForwardedRequest::Heartbeat(heartbeat) => {
                 let controller = self.clone();
                 Some(Box::pin(async move {
-                    encode(&ForwardedResponse { offset: -1, result: controller.send_heartbeat(heartbeat, true).await })
+                    encode(&ForwardedResponse {
+                        offset: Offset::UNKNOWN,
+                        result: controller.send_heartbeat(heartbeat, true).await,
+                    })
                 }))
             }
         }

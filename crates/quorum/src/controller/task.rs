@@ -194,7 +194,7 @@ impl ControllerLoop {
         // and no other node will take over. A rejection, such as for a wrong cluster ID, would only recur.
         let retry_after = matches!(activation, Err(StartError::FirstEntry(_))).then_some(PROPOSAL_RETRY_BACKOFF);
         if let Err(error) = &activation {
-            tracing::error!(%error, epoch = leader.epoch, "this node leads the metadata log but failed to become the active controller");
+            tracing::error!(%error, epoch = %leader.epoch, "this node leads the metadata log but failed to become the active controller");
         }
         if let Some(first) = self.first_activation.take() {
             // A send error is ignored because the receiver may have been dropped.

@@ -17,7 +17,7 @@ use chronik_metadata::controller::{Controller, Decision, TickResult};
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::{Activate, BrokerHeartbeat};
 use chronik_metadata::{Image, Record, Request, Response, entry};
-use chronik_protocol::types::LeaderEpoch;
+use chronik_protocol::types::{LeaderEpoch, Offset};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -192,14 +192,14 @@ impl ActiveController {
     pub fn members(&self) -> Vec<MemberState> {
         let (image, progress) = (self.log.image(), self.log.progress());
         let state = |member: &QuorumMember| {
-            let QuorumMember { member_id, node_id, .. } = *member;
+            let (member_id, node_id) = (member.member_id, member.node_id());
             let heartbeat = self.controller.last_heartbeat(node_id);
             let progress = progress.iter().find(|status| status.member_id == member_id);
             let applied = heartbeat.map(|heartbeat| heartbeat.metadata_offset);
             MemberState {
                 member_id,
                 node_id,
-                log_end: progress.map_or(0, |status| status.log_end),
+                log_end: progress.map_or(Offset(0), |status| status.log_end),
                 caught_up_ms: progress.map_or(-1, |status| status.caught_up_ms),
                 applied,
                 fingerprint: heartbeat.and_then(|heartbeat| heartbeat.fingerprint),
@@ -224,7 +224,7 @@ impl ActiveController {
             .map(|status| status.member_id);
         let unresponsive: BTreeSet<_> = unresponsive.collect();
         let members = image.quorum().filter(|member| unresponsive.contains(&member.member_id));
-        self.controller.set_unreachable_brokers(members.map(|member| member.node_id).collect());
+        self.controller.set_unreachable_brokers(members.map(|member| member.node_id()).collect());
         // No delegation token expires at time 0.
         self.controller.set_wall_clock(if self.env.clock.is_synchronized() { self.env.clock.wall_ms() } else { 0 });
         let TickResult { records, next_ms, elections } = self.controller.tick(now_ms);

@@ -34,7 +34,7 @@ pub struct Proposal {
 impl Proposal {
     /// Returns the offset at which the first entry must be appended.
     pub fn base_offset(&self) -> Offset {
-        self.image.offset() + 1 - self.entries.len() as Offset
+        self.image.offset() + 1 - self.entries.len() as i64
     }
 }
 

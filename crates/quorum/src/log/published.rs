@@ -126,7 +126,7 @@ impl PublishedState {
     /// reached the highest log end offset that any member had at the previous call.
     pub fn set_progress(&self, now_ms: i64, members: impl Iterator<Item = MemberProgress>) {
         let last = self.progress.load();
-        let target_offset = last.iter().map(|member| member.log_end).max().unwrap_or(0);
+        let target_offset = last.iter().map(|member| member.log_end).max().unwrap_or(Offset(0));
         let progress = members.map(|member| {
             let is_caught_up = member.silent_ms <= RESPONSIVE_WINDOW_MS && member.log_end >= target_offset;
             let previous =

@@ -6,7 +6,7 @@ use chronik_env::sim_disk::SimDisk;
 use chronik_metadata::{Image, Record, entry};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN, crc_of};
 use chronik_protocol::records::{self, Limits};
-use chronik_protocol::types::{LeaderEpoch, Offset};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_quorum::{MetadataLog, ProposeError};
 
 use crate::common;
@@ -83,13 +83,13 @@ async fn proposal_with_wrong_offset_or_epoch_is_rejected(backend: &impl Backend)
     commit_topic(&*log, 0).await;
     let (before, epoch) = (log.image(), log.leader().epoch);
     let end = before.offset() + 1;
-    for offset in [end - 1, end + 1, 0] {
+    for offset in [end - 1, end + 1, Offset(0)] {
         let mut other = Image::default();
         other.apply(offset - 1, epoch, &[]);
         let result = with_timeout(log.propose(proposal_after(&other, epoch, vec![topic_records(1)]))).await;
         assert_eq!(result, Err(ProposeError::Stale { offset, log_end_offset: end }.into()));
     }
-    for epoch in [epoch - 1, epoch + 1] {
+    for epoch in [LeaderEpoch(epoch.0 - 1), epoch.next()] {
         let result = with_timeout(log.propose(proposal_after(&before, epoch, vec![topic_records(1)]))).await;
         assert_eq!(result, Err(ProposeError::NotController { epoch }.into()));
     }
@@ -100,7 +100,7 @@ async fn proposal_with_wrong_offset_or_epoch_is_rejected(backend: &impl Backend)
 /// Returns the offset, epoch and metadata records of every entry in the log.
 fn entries(log: &dyn MetadataLog) -> Vec<(Offset, LeaderEpoch, Vec<Record>)> {
     let (reader, end) = (log.reader(), log.image().offset() + 1);
-    let (mut next, mut decoded) = (0, Vec::new());
+    let (mut next, mut decoded) = (Offset(0), Vec::new());
     while next < end {
         let mut bytes = reader.read(next, 1 << 16, true, end).expect("the log can be read");
         while !bytes.is_empty() {
@@ -135,7 +135,7 @@ async fn each_entry_is_one_log_record(backend: &impl Backend) {
         .expect("the proposal commits");
     assert_eq!(
         entries(&*log),
-        (0..100).map(|number| (number as i64, epoch, topic_records(number))).collect::<Vec<_>>()
+        (0..100).map(|number| (Offset(number as i64), epoch, topic_records(number))).collect::<Vec<_>>()
     );
 }
 
@@ -170,7 +170,7 @@ async fn replaying_the_log_reproduces_the_image(backend: &impl Backend) {
 }
 
 async fn committed_entries_survive_restart(backend: &impl Backend) {
-    let mut expected = (-1, -1, Image::default().hash());
+    let mut expected = (Offset::UNKNOWN, LeaderEpoch::UNKNOWN, Image::default().hash());
     for restart in 0..5 {
         let log = backend.open().await;
         let image = log.image();
@@ -189,8 +189,8 @@ async fn epoch_increases_on_each_start(backend: &impl Backend) {
     for number in 0..4 {
         let log = backend.open().await;
         let leader = log.leader();
-        assert!(leader.epoch > last && leader.controller == Some(1), "{leader:?} after epoch {last}");
-        last = leader.epoch;
+        assert!(leader.epoch > last && leader.controller == Some(BrokerId(1)), "{leader:?} after epoch {last}");
+        last = leader.epoch.0;
         commit_topic(&*log, number).await;
         with_timeout(log.close()).await;
     }

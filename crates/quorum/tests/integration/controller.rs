@@ -10,6 +10,7 @@ use chronik_metadata::Image;
 use chronik_metadata::controller::ControllerConfig;
 use chronik_metadata::request::{BrokerHeartbeat, ChangeLogStart, DeleteTopics, TopicRef};
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::types::{BrokerId, Offset, PartitionId};
 use chronik_quorum::{ControllerOptions, StartError, SubmitError};
 
 use crate::common::*;
@@ -28,7 +29,7 @@ async fn created_topic_is_visible_immediately_and_after_crash() {
         );
         let image = handle.image();
         let topic = image.topic(&name).expect("the topic is visible immediately");
-        assert_eq!((topic.partitions().len(), topic.partitions()[0].leader), (1, 1));
+        assert_eq!((topic.partitions().len(), topic.partitions()[0].leader), (1, BrokerId(1)));
     }
     let hash = handle.image().hash();
     disk.crash(CrashMode::KeepNone);
@@ -222,10 +223,13 @@ async fn restart_keeps_cluster_id_and_increases_epoch() {
     for restart in 0..3 {
         let handle = start(&disk).await;
         let image = handle.image();
-        assert_eq!((image.cluster_id(), image.controller(), handle.controller()), (Some("cluster"), Some(1), Some(1)));
+        assert_eq!(
+            (image.cluster_id(), image.controller(), handle.controller()),
+            (Some("cluster"), Some(BrokerId(1)), Some(BrokerId(1)))
+        );
         assert!(image.epoch() > last, "restart {restart}");
         assert_eq!(image.topic_count(), restart);
-        last = image.epoch();
+        last = image.epoch().0;
         with_timeout(handle.create_topics(create_request(&format!("t{restart}"))))
             .await
             .expect("the controller responds");
@@ -245,8 +249,8 @@ async fn recreated_topic_inherits_no_state_after_restart() {
     let handle = start(&disk).await;
     with_timeout(handle.create_topics(create_request("t"))).await.expect("the controller responds");
     let old = handle.image().topic("t").expect("the topic exists").id;
-    let start_at = ChangeLogStart { topic_id: old, partition: 0, offset: 9, leader_epoch: None };
-    assert_eq!(with_timeout(handle.change_log_start(start_at)).await, Ok(Ok(9)));
+    let start_at = ChangeLogStart { topic_id: old, partition: PartitionId(0), offset: Offset(9), leader_epoch: None };
+    assert_eq!(with_timeout(handle.change_log_start(start_at)).await, Ok(Ok(Offset(9))));
     let deleted = with_timeout(handle.delete_topics(DeleteTopics { topics: vec![TopicRef::Id(old)] }))
         .await
         .expect("the controller responds");
@@ -312,12 +316,12 @@ async fn broker_is_unfenced_by_heartbeat_and_fenced_on_timeout() {
     register(&handle, 1).await;
     let broker_epoch = register(&handle, 2).await;
     let is_fenced = |image: &Arc<Image>, id| image.broker(id).expect("the broker is registered").fenced;
-    assert!(is_fenced(&handle.image(), 2) && !is_fenced(&handle.image(), 1));
+    assert!(is_fenced(&handle.image(), BrokerId(2)) && !is_fenced(&handle.image(), BrokerId(1)));
 
     let mut images = handle.subscribe();
     let heartbeat_ms = env.clock.monotonic_ms();
     let heartbeat = BrokerHeartbeat {
-        broker_id: 2,
+        broker_id: BrokerId(2),
         broker_epoch,
         metadata_offset: handle.image().offset(),
         want_fence: false,
@@ -331,8 +335,8 @@ async fn broker_is_unfenced_by_heartbeat_and_fenced_on_timeout() {
         .expect("the controller responds")
         .expect("the heartbeat is accepted");
     assert!(response.is_caught_up && response.is_fenced && !response.should_shut_down, "{response:?}");
-    with_timeout(images.wait_for(|image| !is_fenced(image, 2))).await.expect("the log is running");
-    with_timeout(images.wait_for(|image| is_fenced(image, 2))).await.expect("the log is running");
+    with_timeout(images.wait_for(|image| !is_fenced(image, BrokerId(2)))).await.expect("the log is running");
+    with_timeout(images.wait_for(|image| is_fenced(image, BrokerId(2)))).await.expect("the log is running");
     assert!(env.clock.monotonic_ms() - heartbeat_ms >= SESSION_MS);
-    assert!(!is_fenced(&handle.image(), 1), "the controller's own broker needs no heartbeats");
+    assert!(!is_fenced(&handle.image(), BrokerId(1)), "the controller's own broker needs no heartbeats");
 }

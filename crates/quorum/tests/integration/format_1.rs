@@ -8,14 +8,15 @@ use std::path::{Path, PathBuf};
 use chronik_env::fs::{Disk, replace_file};
 use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_metadata::Image;
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 use chronik_quorum::{LocalOptions, MetadataLog, OpenError};
 use chronik_storage::LastShutdown;
 
 use crate::common::*;
 
 /// The offset, epoch and hash that the old version reported for its last metadata image.
-const OFFSET: i64 = 34;
-const EPOCH: i32 = 2;
+const OFFSET: Offset = Offset(34);
+const EPOCH: LeaderEpoch = LeaderEpoch(2);
 const HASH: u128 = 0x035d_fb6b_0217_cb0e_9215_c9ac_89ab_ccd4;
 
 fn meta_dir() -> PathBuf {
@@ -56,10 +57,10 @@ fn check_contents(image: &Image) {
     let orders = image.topic("orders").expect("the topic exists");
     assert_eq!(orders.partitions().iter().map(|partition| partition.log_start_offset).collect::<Vec<_>>(), [0, 9, 0]);
     let offset = |partition| Some(image.group("workers")?.offset(orders.id, partition)?.offset);
-    assert_eq!([0, 1, 2].map(offset), [Some(50), Some(9), Some(7)]);
+    assert_eq!([0, 1, 2].map(PartitionId).map(offset), [50, 9, 7].map(Offset).map(Some));
     assert!(image.group("readers").is_some());
     assert_eq!((image.cluster_id(), image.next_producer_id()), (Some("cluster"), 1000));
-    assert_eq!(image.broker(1).map(|broker| broker.epoch), Some(3));
+    assert_eq!(image.broker(BrokerId(1)).map(|broker| broker.epoch), Some(3));
 }
 
 /// A metadata log in the old on-disk format (version 1) keeps its offsets when it is opened, so existing references to
@@ -73,10 +74,10 @@ async fn format_1_log_is_loaded_and_replaced_by_snapshot() {
     check_contents(&image);
     commit_topic(&*log, 0).await;
     let image = log.image();
-    assert_eq!((image.offset(), image.epoch()), (OFFSET + 1, EPOCH + 1));
+    assert_eq!((image.offset(), image.epoch()), (OFFSET + 1, EPOCH.next()));
     with_timeout(log.close()).await;
 
-    assert_eq!(snapshots(&disk), [format!("{:020}-{:010}.checkpoint", OFFSET + 2, EPOCH + 1)]);
+    assert_eq!(snapshots(&disk), [format!("{:020}-{:010}.checkpoint", OFFSET + 2, EPOCH.next())]);
     let log = open(&disk, options()).await.expect("the log opens");
     assert_eq!((log.image().hash(), log.reader().log_start_offset()), (image.hash(), OFFSET + 2));
     commit_topic(&*log, 1).await;

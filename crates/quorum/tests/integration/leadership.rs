@@ -99,7 +99,7 @@ impl MetadataLog for MockLog {
 
 impl MockLog {
     fn new(reader: LogReader) -> Arc<Self> {
-        let leader = LeaderInfo { controller: None, epoch: 0, is_active_leader: false };
+        let leader = LeaderInfo { controller: None, epoch: LeaderEpoch(0), is_active_leader: false };
         let (leader, images) = (watch::Sender::new(leader), watch::Sender::default());
         Arc::new(MockLog { state: Mutex::default(), leader, images, reader, metrics: QuorumMetrics::default() })
     }
@@ -153,7 +153,7 @@ impl MockLog {
 
     fn become_leader(&self) {
         self.leader.send_modify(|leader| {
-            *leader = LeaderInfo { controller: Some(1), epoch: leader.epoch + 1, is_active_leader: true };
+            *leader = LeaderInfo { controller: Some(BrokerId(1)), epoch: leader.epoch.next(), is_active_leader: true };
         });
     }
 
@@ -161,11 +161,12 @@ impl MockLog {
     /// proposal fails with `OutcomeUnknown`: after the leader change is published if `announce_first` is set, and
     /// before it otherwise.
     fn lose_leadership(&self, kept: usize, announce_first: bool) {
-        let epoch = self.leader().epoch + 1;
+        let epoch = self.leader().epoch.next();
         let pending = std::mem::take(&mut self.state().pending);
         let resign = || {
-            self.leader
-                .send_modify(|leader| *leader = LeaderInfo { controller: Some(2), epoch, is_active_leader: false })
+            self.leader.send_modify(|leader| {
+                *leader = LeaderInfo { controller: Some(BrokerId(2)), epoch, is_active_leader: false }
+            })
         };
         if announce_first {
             resign();
@@ -178,7 +179,7 @@ impl MockLog {
             resign();
         }
         let elected = ControllerElected { controller_id: 2, elected_ms: 0 };
-        let number = 1_000 + epoch as u64;
+        let number = 1_000 + epoch.0 as u64;
         self.append(epoch, &[vec![Record::ControllerElected(elected)], topic_records(number)]);
         self.publish_expected();
     }
@@ -219,7 +220,7 @@ async fn create_and_record(handle: ControllerHandle, name: String, outcomes: Arc
 
 fn node() -> Activate {
     Activate {
-        node_id: 1,
+        node_id: BrokerId(1),
         cluster_id: "cluster".to_owned(),
         incarnation_id: uuid::Uuid::from_u128(5),
         ..Activate::default()
@@ -228,7 +229,7 @@ fn node() -> Activate {
 
 fn broker() -> RegisterBroker {
     RegisterBroker {
-        broker_id: 1,
+        broker_id: BrokerId(1),
         incarnation_id: Uuid::from_u128(5),
         directory_id: Uuid::nil(),
         endpoints: vec![],
@@ -308,7 +309,7 @@ async fn controller_is_active_only_during_its_epoch() {
     assert!(activation.try_recv().is_err(), "the controller's first entry is not committed yet");
     log.commit(None);
     with_timeout(activation).await.expect("activation completes").expect("the controller is active");
-    assert_eq!((log.image().controller(), log.image().epoch()), (Some(1), 1));
+    assert_eq!((log.image().controller(), log.image().epoch()), (Some(BrokerId(1)), LeaderEpoch(1)));
 
     // The first request has been proposed and may still commit. The second has not been proposed, so it definitely
     // fails.
@@ -360,7 +361,7 @@ async fn activation_is_retried_after_disk_full() {
         }
     })
     .await;
-    assert_eq!((log.image().controller(), log.image().epoch()), (Some(1), 1));
+    assert_eq!((log.image().controller(), log.image().epoch()), (Some(BrokerId(1)), LeaderEpoch(1)));
 }
 
 /// A copy of the wire format that [`ControllerHandle::serve`] accepts from another node.
@@ -388,8 +389,8 @@ async fn request_forwarded_to_earlier_epoch_is_not_processed() {
     yield_times(10).await;
     log.commit(None);
     with_timeout(registered).await.expect("the broker is registered");
-    let responses =
-        [("of-before", Some(0)), ("of-now", Some(1)), ("of-any", None)].map(|(name, epoch)| forward(name, epoch));
+    let responses = [("of-before", Some(0)), ("of-now", Some(1)), ("of-any", None)]
+        .map(|(name, epoch)| forward(name, epoch.map(LeaderEpoch)));
     yield_times(10).await;
     log.commit(None);
     for response in responses {

@@ -14,6 +14,7 @@ use chronik_metadata::Record;
 use chronik_metadata::entry::EntryError;
 use chronik_metadata::record::{FeatureLevel, QuorumMember, RecordError};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN, crc_of};
+use chronik_protocol::types::{BrokerId, Offset};
 use chronik_quorum::log::local::BatchError;
 use chronik_quorum::{LocalOptions, MetadataLog, OpenError, OpenedLog, ProposeError, TransferError};
 use chronik_storage::LastShutdown;
@@ -118,7 +119,7 @@ async fn torn_tail_is_truncated_and_log_stays_writable() {
     disk.corrupt(&segment, |bytes| bytes.extend_from_slice(&[0x55; 37])).expect("the segment exists");
     let opened = OpenedLog::open(&env_on(&disk), PathBuf::from(DATA_DIR), one_segment()).await.expect("the log opens");
     assert_eq!((opened.image().topic_count(), opened.recovery().truncated_bytes), (5, 137));
-    let log = opened.run_standalone(1, Arc::new(NoPeers));
+    let log = opened.run_standalone(BrokerId(1), Arc::new(NoPeers));
     commit_topic(&*log, 5).await;
     drop(log);
     assert_eq!(open(&disk, one_segment()).await.expect("the log opens").image().topic_count(), 6);
@@ -200,8 +201,10 @@ async fn corruption_below_recovery_point_is_not_a_torn_tail() {
     disk.corrupt(&segment, |bytes| *bytes.last_mut().expect("the segment is not empty") ^= 1)
         .expect("the segment exists");
     for _ in 0..2 {
-        let error =
-            open(&disk, LocalOptions { recovery_point: 5, ..one_segment() }).await.err().expect("opening must fail");
+        let error = open(&disk, LocalOptions { recovery_point: Offset(5), ..one_segment() })
+            .await
+            .err()
+            .expect("opening must fail");
         let text = error.to_string();
         assert!(text.contains(".log") && text.contains("offset 4"), "{text}");
     }
@@ -223,7 +226,7 @@ async fn snapshot_deletes_the_segments_it_covers() {
     let snapshots = names(&disk, ".checkpoint");
     assert_eq!(snapshots.len(), 1, "{snapshots:?}");
     let end: i64 = snapshots[0][..20].parse().expect("the name starts with an offset");
-    assert!(end > offset - 30, "{snapshots:?} at offset {offset}");
+    assert!(end > (offset - 30).0, "{snapshots:?} at offset {offset}");
     let first_segment: i64 = names(&disk, ".log")[0][..20].parse().expect("the name starts with an offset");
     assert!(first_segment > 300, "the log is retained from offset {first_segment}, but the snapshot ends at {end}");
     for start in [LastShutdown::Clean, LastShutdown::Unclean] {
@@ -396,11 +399,11 @@ async fn log_shorter_than_recovery_point_fails_to_open() {
             bytes.truncate(if emptied { 0 } else { last });
         };
         disk.corrupt(&segment, shorten).expect("the segment exists");
-        let with_recovery_point = LocalOptions { recovery_point: 5, ..one_segment() };
-        let mut end = -1;
+        let with_recovery_point = LocalOptions { recovery_point: Offset(5), ..one_segment() };
+        let mut end = Offset::UNKNOWN;
         for _ in 0..2 {
             end = match open(&disk, with_recovery_point.clone()).await {
-                Err(OpenError::BehindRecoveryPoint { log_end_offset, recovery_point: 5, .. }) => log_end_offset,
+                Err(OpenError::BehindRecoveryPoint { log_end_offset, recovery_point: Offset(5), .. }) => log_end_offset,
                 other => panic!("{:?}", other.map(|log| log.image().offset())),
             };
         }
@@ -526,7 +529,7 @@ async fn oversized_entry_fails_rest_of_proposal_but_not_the_log() {
         .await
         .expect_err("the entry is too large");
     assert!(matches!(rejection.error, ProposeError::TooLarge { bytes } if bytes > 4096), "{rejection:?}");
-    assert_eq!((rejection.committed, log.image().offset(), log.image().topic_count()), (2, 1, 2));
+    assert_eq!((rejection.committed, log.image().offset(), log.image().topic_count()), (2, Offset(1), 2));
     commit_topic(&*log, 2).await;
     let hash = log.image().hash();
     drop(log);
@@ -552,7 +555,7 @@ async fn log_with_unknown_record_type_fails_to_open() {
     })
     .expect("the segment exists");
     match open(&disk, one_segment()).await.err() {
-        Some(OpenError::Batch { offset: 0, error: BatchError::Entry { error, .. }, .. }) => {
+        Some(OpenError::Batch { offset: Offset(0), error: BatchError::Entry { error, .. }, .. }) => {
             let source = RecordError::Unknown { record_type: 0x7702, version: 1 };
             assert_eq!(error, EntryError::Record { index: 0, position: 1, source });
         }
@@ -563,8 +566,8 @@ async fn log_with_unknown_record_type_fails_to_open() {
 #[tokio::test]
 async fn standalone_node_is_the_only_voter() {
     let log = open_unclean(&new_disk(1)).await.expect("the log opens");
-    assert_eq!(with_timeout(log.transfer(2)).await, Err(TransferError::NotAVoter(2)));
-    assert_eq!(with_timeout(log.transfer(1)).await, Ok(()));
+    assert_eq!(with_timeout(log.transfer(BrokerId(2))).await, Err(TransferError::NotAVoter(BrokerId(2))));
+    assert_eq!(with_timeout(log.transfer(BrokerId(1))).await, Ok(()));
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ use chronik_metadata::request::{
     AlterPartition, CommitOffsets, CoordinatorWrite, CreateTopics, NewTopic, RegisterBroker, Request, Response,
 };
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 use chronik_quorum::{ControllerHandle, ControllerOptions, SubmitError};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -47,8 +48,8 @@ fn empty_commit() -> Request {
     let commit = CommitOffsets { group_id: "g".to_owned(), topics: Vec::new(), retention_ms: None };
     let request = Box::new(Request::CommitOffsets(commit));
     Request::CoordinatorWrite(CoordinatorWrite {
-        broker_id: 1,
-        since_offset: 0,
+        broker_id: BrokerId(1),
+        since_offset: Offset(0),
         responds_before_commit: true,
         limits: Default::default(),
         request,
@@ -68,16 +69,16 @@ async fn broker_requests_go_ahead_of_full_client_queues() {
     }
     let overflow = handle.queue(empty_commit());
     let isr_change = handle.queue(Request::AlterPartition(AlterPartition {
-        broker_id: 1,
+        broker_id: BrokerId(1),
         broker_epoch,
         topic_id: Uuid::from_u128(7),
-        partition: 0,
-        leader_epoch: 0,
+        partition: PartitionId(0),
+        leader_epoch: LeaderEpoch(0),
         partition_epoch: 0,
         isr: Vec::new(),
     }));
     let registration = handle.register_broker(RegisterBroker {
-        broker_id: 2,
+        broker_id: BrokerId(2),
         incarnation_id: Uuid::from_u128(6),
         directory_id: Uuid::nil(),
         endpoints: Vec::new(),
@@ -85,7 +86,7 @@ async fn broker_requests_go_ahead_of_full_client_queues() {
         previous_epoch: None,
     });
     let registered = with_timeout(registration).await.expect("the queue has capacity").expect("the broker is new");
-    assert_eq!(registered.broker_epoch, next_offset, "the registration should be the first new entry");
+    assert_eq!(registered.broker_epoch, next_offset.0, "the registration should be the first new entry");
     assert!(matches!(with_timeout(isr_change).await, Ok(Response::AlterPartition(_))));
     assert_eq!(overflow.await, Err(SubmitError::Busy));
 }

@@ -115,7 +115,7 @@ impl Peers for Network {
 impl Forward for Network {
     /// Delivers requests in order, as a TCP connection does.
     fn forward(&self, to: BrokerId, _: Lane, request: Bytes) -> BoxFuture<'static, Result<Bytes, SubmitError>> {
-        let (cluster, from, to) = (Arc::clone(&self.cluster), self.from, to as MemberId);
+        let (cluster, from, to) = (Arc::clone(&self.cluster), self.from, to.0 as u64);
         let is_isolated = move |cluster: &TestCluster| {
             let isolated_nodes = cluster.isolated.lock();
             isolated_nodes.contains(&from) || isolated_nodes.contains(&to)
@@ -177,10 +177,10 @@ impl TestCluster {
             (None, Some(JoinedQuorum { member_id, members, .. })) => {
                 opened.run(member_id, members, peers.clone()).await.expect("no disk fault is injected")
             }
-            (None, None) => opened.run_standalone(id as i32, peers.clone()),
+            (None, None) => opened.run_standalone(BrokerId(id as i32), peers.clone()),
         };
         let activate = Activate {
-            node_id: id as i32,
+            node_id: BrokerId(id as i32),
             cluster_id: "c".to_owned(),
             incarnation_id: uuid::Uuid::from_u128(5),
             ..Activate::default()
@@ -193,7 +193,7 @@ impl TestCluster {
     /// Sends a join request to node 1 until it succeeds, then starts the new node.
     async fn join(self: &Arc<Self>, id: MemberId) -> JoinedQuorum {
         let request = JoinQuorum {
-            node_id: -1,
+            node_id: BrokerId::NONE,
             directory_id: uuid::Uuid::from_u128(id.into()),
             host: format!("h{id}"),
             port: 9092,
@@ -313,7 +313,7 @@ async fn forwarded_write_is_visible_locally_on_response() {
 async fn new_leader_is_elected_soon_after_leader_crashes() {
     let cluster = TestCluster::new(2).await;
     cluster.store("before").await.expect("a leader commits the write");
-    let leader = cluster.running.lock()[&1].log.leader().controller.expect("the leader is known") as MemberId;
+    let leader = cluster.running.lock()[&1].log.leader().controller.expect("the leader is known").0 as u64;
     let crashed_at = tokio::time::Instant::now();
     cluster.crash(leader, CrashMode::KeepNone);
     cluster.store("after").await.expect("a new leader commits the write");
@@ -328,7 +328,7 @@ async fn new_leader_is_elected_soon_after_leader_crashes() {
 async fn responsive_member_is_not_down_despite_stale_refusal() {
     let cluster = TestCluster::new(2).await;
     cluster.store("before").await.expect("a leader commits the write");
-    let leader = cluster.running.lock()[&1].log.leader().controller.expect("the leader is known") as MemberId;
+    let leader = cluster.running.lock()[&1].log.leader().controller.expect("the leader is known").0 as u64;
     let log = cluster.running.lock()[&leader].log.clone();
     cluster.has_stale_refusals.store(true, Ordering::Relaxed);
     for _ in 0..100 {
@@ -346,7 +346,8 @@ async fn responsive_member_is_not_down_despite_stale_refusal() {
 async fn lagging_node_catches_up_from_snapshot() {
     let cluster = TestCluster::new(4).await;
     cluster.store("first").await.expect("a leader commits the write");
-    let offline = MEMBERS.into_iter().find(|id| cluster.running.lock()[id].log.leader().controller != Some(*id as i32));
+    let offline =
+        MEMBERS.into_iter().find(|id| cluster.running.lock()[id].log.leader().controller != Some(BrokerId(*id as i32)));
     let offline = offline.expect("there are two followers");
     cluster.crash(offline, CrashMode::KeepNone);
     let mut names = BTreeSet::new();
@@ -378,7 +379,7 @@ async fn nodes_join_a_standalone_node() {
     assert_eq!(cluster.store("before").await, Some(1));
     for id in [2, 3] {
         let joined = cluster.join(id).await;
-        assert_eq!((joined.node_id, joined.members.len()), (id as i32, id as usize));
+        assert_eq!((joined.node_id, joined.members.len()), (BrokerId(id as i32), id as usize));
         let name = format!("with {id}");
         cluster.store(&name).await.expect("writes succeed after a node joins");
         names.insert(name);
@@ -408,11 +409,11 @@ async fn elections_are_counted_by_cause() {
     let count =
         |id, counter: fn(&ElectionCounts) -> &AtomicU64| counter(&log(id).metrics().elections).load(Ordering::Relaxed);
     cluster.store("first").await.expect("a leader commits the write");
-    let first = log(1).leader().controller.expect("the leader is known") as MemberId;
+    let first = log(1).leader().controller.expect("the leader is known").0 as u64;
     assert!(count(first, |elections| &elections.leader_timeout) > 0, "the first election follows an election timeout");
 
     let second = first % 3 + 1;
-    with_timeout(log(first).transfer(second as BrokerId)).await.expect("the leader accepts a transfer to a voter");
+    with_timeout(log(first).transfer(BrokerId(second as i32))).await.expect("the leader accepts a transfer to a voter");
     wait_until(|| log(second).leader().is_active_leader).await;
     assert_eq!(count(second, |elections| &elections.leadership_transfer), 1);
 
@@ -446,7 +447,7 @@ async fn forced_recovery_makes_survivor_the_only_voter() {
     survivor.recover(survivor_member).await.expect("no disk fault is injected");
     let survivor = open().await;
     assert!(
-        survivor.log_position() > LogPosition { epoch: position.epoch + 500, ..position },
+        survivor.log_position() > LogPosition { epoch: position.epoch.saturating_add(500), ..position },
         "the new epoch must exceed any that the other nodes have seen"
     );
     let members: Vec<_> = survivor.image().quorum().map(|member| (member.node_id, member.role)).collect();
@@ -467,13 +468,13 @@ async fn forced_recovery_makes_survivor_the_only_voter() {
     with_timeout(old_quorum_elects).await;
     let first = cluster.running.lock()[&1].controller.clone();
     assert_eq!(with_timeout(first.store_group(group("beside"))).await, Ok(Ok(())));
-    assert_eq!(first.controller(), Some(1));
+    assert_eq!(first.controller(), Some(BrokerId(1)));
     names.insert("beside".to_owned());
 
     [2, 3].into_iter().for_each(|id| cluster.crash(id, CrashMode::KeepNone));
     cluster.disks[1].remove_dir_all(&Path::new(common::DATA_DIR).join("__meta-0")).expect("no disk fault is injected");
     let joined = cluster.join(2).await;
-    assert_eq!((joined.node_id, joined.members.len()), (2, 2));
+    assert_eq!((joined.node_id, joined.members.len()), (BrokerId(2), 2));
     cluster.wait_for_convergence(&names).await;
 }
 

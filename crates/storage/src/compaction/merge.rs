@@ -3,6 +3,8 @@
 //! Segments are grouped by their size before compaction, so one pass can leave many tiny segments, each of which a
 //! consumer would have to open.
 
+use chronik_protocol::types::Offset;
+
 use super::offset_map::OffsetMap;
 use super::{CleanedSegment, ClosedSegment, Compaction, CompactionError, CompactionState, closed_below};
 use crate::error::ChangeError;
@@ -15,7 +17,7 @@ impl Compaction {
     /// Merges adjacent small segments below `end` without removing any records.
     pub(super) fn merge_small_segments(
         &self,
-        end: i64,
+        end: Offset,
         should_continue: &dyn Fn() -> bool,
         replace: &mut impl FnMut(CleanedSegment) -> Result<bool, ChangeError>,
     ) -> Result<(), CompactionError> {
@@ -26,7 +28,7 @@ impl Compaction {
                 // Merging reuses the compaction code. With an empty offset map and an end offset of 0, that code
                 // retains every record.
                 let offset_map = OffsetMap::new(&self.options);
-                let state = CompactionState { offset_map, end: 0, removal_end: 0 };
+                let state = CompactionState { offset_map, end: Offset(0), removal_end: Offset(0) };
                 self.compact_group(group, &state, should_continue, replace)?;
             }
         }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::hash::Hasher;
 
 use chronik_protocol::records::Candidate;
+use chronik_protocol::types::Offset;
 use siphasher::sip128::{Hasher128, SipHasher24};
 
 use super::CompactionOptions;
@@ -13,7 +14,7 @@ const SLOT_BYTES: u64 = 25;
 
 /// A map from each record key to its latest offset. Keys are stored as keyed 128-bit hashes.
 pub(super) struct OffsetMap {
-    offsets: HashMap<[u64; 2], i64, foldhash::fast::FixedState>,
+    offsets: HashMap<[u64; 2], Offset, foldhash::fast::FixedState>,
     hasher: SipHasher24,
     limit: usize,
 }
@@ -50,7 +51,7 @@ impl OffsetMap {
     }
 
     /// Returns whether the map has no offset greater than `offset` for `key`.
-    pub(super) fn is_latest(&self, key: &[u8], offset: i64) -> bool {
+    pub(super) fn is_latest(&self, key: &[u8], offset: Offset) -> bool {
         self.offsets.get(&self.hash(key)).is_none_or(|last| offset >= *last)
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use chronik_env::fs::{File, OpenMode};
 use chronik_protocol::batch::BatchHeader;
+use chronik_protocol::types::Offset;
 
 use super::{CompactionError, cleaned_path};
 use crate::index::Indexes;
@@ -24,7 +25,7 @@ pub(super) struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    pub(super) fn create(shared: &Shared, base_offset: i64) -> Result<Self, CompactionError> {
+    pub(super) fn create(shared: &Shared, base_offset: Offset) -> Result<Self, CompactionError> {
         let path = cleaned_path(shared, base_offset);
         let open = || shared.files.disk().open(&path, OpenMode::Create);
         let file = shared.unless_abandoned(open).ok_or(CompactionError::Aborted)??;

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use chronik_protocol::batch::HEADER_LEN;
 use chronik_protocol::records;
+use chronik_protocol::types::Offset;
 
 use super::offset_map::OffsetMap;
 use super::{Compaction, CompactionError, belongs_to_transaction};
@@ -11,7 +12,7 @@ use super::{Compaction, CompactionError, belongs_to_transaction};
 /// The result of the search for expired tombstones.
 pub(super) struct ExpiredTombstones {
     /// The offset after the last batch with a tombstone to remove, or 0 if there is none.
-    pub(super) end: i64,
+    pub(super) end: Offset,
     /// See [`super::CompactionResult::next_expiry_ms`].
     pub(super) next_expiry_ms: i64,
 }
@@ -29,7 +30,7 @@ impl Compaction {
         // A tombstone and the records that it deletes must be removed by different compactions, because a crash can
         // keep any of the old segments that follow the last retained batch of a group.
         let limit = self.options.removal_offset.min(self.first_dirty_offset);
-        let mut expired = ExpiredTombstones { end: 0, next_expiry_ms: i64::MAX };
+        let mut expired = ExpiredTombstones { end: Offset(0), next_expiry_ms: i64::MAX };
         for (segment, upper) in self.segments.iter().take_while(|(segment, _)| segment.base_offset < limit) {
             let flow = self.each_batch(segment, *upper, should_continue, |header, batch| {
                 // Transactional records are never removed, so a tombstone that may delete one must be retained too.

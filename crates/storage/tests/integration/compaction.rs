@@ -8,6 +8,7 @@ use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, SimDisk};
 use chronik_protocol::batch::{Compression, HEADER_LEN, crc_of};
 use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::records::{self, Limits, Record};
+use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::compaction::{CompactionError, CompactionOptions, CompactionResult};
 use chronik_storage::{LastShutdown, Log, LogOptions};
 
@@ -21,7 +22,7 @@ fn compaction_options() -> CompactionOptions {
         min_compaction_lag_ms: 0,
         max_compaction_lag_ms: i64::MAX,
         delete_retention_ms: DAY_MS,
-        removal_offset: i64::MAX,
+        removal_offset: Offset::MAX,
         checks_tombstones: false,
         dedupe_buffer_bytes: 1 << 20,
         min_free_bytes: 0,
@@ -33,7 +34,8 @@ fn compaction_options() -> CompactionOptions {
 type Changes<'a> = &'a [(&'a str, Option<&'a str>)];
 
 fn append(log: &mut Log, codec: Compression, changes: Changes<'_>) {
-    let mut builder = BatchBuilder::new().base_offset(log.log_end_offset()).leader_epoch(0).compression(codec, None);
+    let mut builder =
+        BatchBuilder::new().base_offset(log.log_end_offset()).leader_epoch(LeaderEpoch(0)).compression(codec, None);
     for (key, value) in changes {
         builder.push(NOW, Some(key.as_bytes()), value.map(str::as_bytes), &[]);
     }
@@ -43,13 +45,14 @@ fn append(log: &mut Log, codec: Compression, changes: Changes<'_>) {
 /// Flushes the log and compacts it from `first_dirty_offset`. Returns `None` if no compaction is due.
 fn compact(
     log: &mut Log,
-    first_dirty_offset: i64,
+    first_dirty_offset: impl Into<Offset>,
     options: CompactionOptions,
     now_ms: i64,
 ) -> Option<CompactionResult> {
     sync(log);
-    let compaction =
-        log.plan_compaction(first_dirty_offset, log.log_end_offset(), options, now_ms).expect("plan compaction")?;
+    let compaction = log
+        .plan_compaction(first_dirty_offset.into(), log.log_end_offset(), options, now_ms)
+        .expect("plan compaction")?;
     Some(compaction.run(&|| true, |cleaned| log.replace_segments(cleaned)).expect("run compaction"))
 }
 
@@ -123,16 +126,17 @@ fn reads_skip_compacted_offsets() {
     let (mut log, _) = open(&disk, &small_segments(), with_recovery_point(0), LastShutdown::Clean);
     (0..40).for_each(|n| append(&mut log, Compression::None, &[("k", Some(&format!("{n}")))]));
     let reader = log.reader();
-    let earlier_read = reader.read(3, 1, true, 40).expect("read from the log");
+    let earlier_read = reader.read(Offset(3), 1, true, Offset(40)).expect("read from the log");
     compact(&mut log, 0, compaction_options(), NOW).expect("compaction should be due");
-    let first = header_of(&reader.read(0, 1, true, 40).expect("read from the log")).base_offset;
+    let first = header_of(&reader.read(Offset(0), 1, true, Offset(40)).expect("read from the log")).base_offset;
     assert!(first > 3, "{first}");
     for from in 0..40 {
-        let found = header_of(&reader.read(from, 1, true, 40).expect("read from the log")).base_offset;
-        assert_eq!(found, first.max(from), "from {from}");
+        let found = header_of(&reader.read(Offset(from), 1, true, Offset(40)).expect("read from the log")).base_offset;
+        assert_eq!(found, first.max(Offset(from)), "from {from}");
     }
     assert_eq!(header_of(&earlier_read).base_offset, 3, "data read before compaction should remain valid");
-    let found = reader.offset_for_timestamp(NOW, 40).expect("look up the timestamp").expect("a record should match");
+    let found =
+        reader.offset_for_timestamp(NOW, Offset(40)).expect("look up the timestamp").expect("a record should match");
     assert_eq!(found.offset, first);
 }
 
@@ -165,16 +169,19 @@ fn expired_tombstone_is_removed_only_below_removal_offset() {
         append(&mut log, Compression::None, &[change]);
     }
     log.roll(NOW).expect("roll the active segment");
-    assert_eq!(compact(&mut log, 0, compaction_options(), NOW).map(|result| result.first_dirty_offset), Some(3));
+    assert_eq!(
+        compact(&mut log, 0, compaction_options(), NOW).map(|result| result.first_dirty_offset),
+        Some(Offset(3))
+    );
     let mut check = |removal_offset, now_ms| {
         let options = CompactionOptions { removal_offset, checks_tombstones: true, ..compaction_options() };
         let result = compact(&mut log, 3, options, now_ms).expect("compaction should be due");
         (Vec::from_iter(records(&log).iter().map(|record| record.offset)), result.next_expiry_ms)
     };
-    assert_eq!(check(3, NOW), (vec![1, 2], NOW + DAY_MS));
-    assert_eq!(check(1, NOW + DAY_MS), (vec![1, 2], i64::MAX));
-    assert_eq!(check(2, NOW + DAY_MS), (vec![2], i64::MAX));
-    assert_eq!(check(3, NOW + DAY_MS), (vec![], i64::MAX));
+    assert_eq!(check(Offset(3), NOW), (vec![Offset(1), Offset(2)], NOW + DAY_MS));
+    assert_eq!(check(Offset(1), NOW + DAY_MS), (vec![Offset(1), Offset(2)], i64::MAX));
+    assert_eq!(check(Offset(2), NOW + DAY_MS), (vec![Offset(2)], i64::MAX));
+    assert_eq!(check(Offset(3), NOW + DAY_MS), (vec![], i64::MAX));
 }
 
 #[test]
@@ -222,9 +229,9 @@ fn empty_segment_does_not_block_retention() {
         0
     );
     assert_eq!(log.oldest_expires_ms().expect("compute the expiration time"), Some(NOW + DAY_MS));
-    assert_eq!(log.apply_retention(NOW + DAY_MS, 30).expect("apply retention").removed_segments, 0);
+    assert_eq!(log.apply_retention(NOW + DAY_MS, Offset(30)).expect("apply retention").removed_segments, 0);
     assert_eq!(log.log_start_offset(), 0);
-    while log.apply_retention(NOW + DAY_MS + 1, 30).expect("apply retention").removed_segments > 0 {}
+    while log.apply_retention(NOW + DAY_MS + 1, Offset(30)).expect("apply retention").removed_segments > 0 {}
     assert_eq!(log.log_start_offset(), 30);
 }
 
@@ -233,7 +240,9 @@ fn only_durable_committed_segments_are_compacted() {
     let disk = disk();
     let (mut log, _) = open(&disk, &small_segments(), with_recovery_point(0), LastShutdown::Clean);
     (0..20).for_each(|n| append(&mut log, Compression::None, &[("k", Some(&format!("{n}")))]));
-    let is_due = |log: &Log| log.plan_compaction(0, 20, compaction_options(), NOW).expect("plan compaction").is_some();
+    let is_due = |log: &Log| {
+        log.plan_compaction(Offset(0), Offset(20), compaction_options(), NOW).expect("plan compaction").is_some()
+    };
     assert!(
         !is_due(&log),
         "unflushed segments must not be compacted, because recovery would treat the gaps as a torn tail"
@@ -241,7 +250,7 @@ fn only_durable_committed_segments_are_compacted() {
     sync(&mut log);
     assert!(is_due(&log));
     assert!(
-        log.plan_compaction(0, 1, compaction_options(), NOW).expect("plan compaction").is_none(),
+        log.plan_compaction(Offset(0), Offset(1), compaction_options(), NOW).expect("plan compaction").is_none(),
         "segments above the high watermark must not be compacted"
     );
 }
@@ -251,7 +260,8 @@ fn producer_last_batch_is_retained_when_empty() {
     let disk = disk();
     let (mut log, _) = open(&disk, &small_segments(), with_recovery_point(0), LastShutdown::Clean);
     let produce = |log: &mut Log, sequence| {
-        let builder = BatchBuilder::new().base_offset(log.log_end_offset()).leader_epoch(0).producer(9, 0, sequence);
+        let builder =
+            BatchBuilder::new().base_offset(log.log_end_offset()).leader_epoch(LeaderEpoch(0)).producer(9, 0, sequence);
         let mut builder = builder;
         builder.push(NOW, Some(b"k"), Some(b"v"), &[]);
         append_bytes(log, &builder.build().expect("build the batch"));
@@ -266,8 +276,8 @@ fn producer_last_batch_is_retained_when_empty() {
 /// Appends one record with key `k` from a new producer that never writes again.
 fn append_from_new_producer(log: &mut Log, value_len: usize) {
     let offset = log.log_end_offset();
-    let mut builder = BatchBuilder::new().base_offset(offset).leader_epoch(0).producer(offset, 0, 0);
-    builder.push(NOW + offset, Some(b"k"), Some(&vec![b'v'; value_len]), &[]);
+    let mut builder = BatchBuilder::new().base_offset(offset).leader_epoch(LeaderEpoch(0)).producer(offset.0, 0, 0);
+    builder.push(NOW + offset.0, Some(b"k"), Some(&vec![b'v'; value_len]), &[]);
     append_bytes(log, &builder.build().expect("build the batch"));
 }
 
@@ -287,16 +297,20 @@ fn segments_emptied_by_compaction_are_merged() {
     let check = |log: &Log| {
         let headers: Vec<_> = read_all(log).iter().map(|batch| header_of(batch)).collect();
         let found = headers.iter().map(|header| (header.base_offset, header.producer_id, header.records_count));
-        assert!(found.eq((0..30).map(|offset| (offset, offset, i32::from(offset >= 28)))), "{headers:?}");
+        assert!(found.eq((0..30).map(|offset| (Offset(offset), offset, i32::from(offset >= 28)))), "{headers:?}");
         for from in 0..30 {
-            assert_eq!(header_of(&log.reader().read(from, 1, true, 30).expect("read from the log")).base_offset, from);
+            assert_eq!(
+                header_of(&log.reader().read(Offset(from), 1, true, Offset(30)).expect("read from the log"))
+                    .base_offset,
+                from
+            );
         }
         let found = log
             .reader()
-            .offset_for_timestamp(NOW + 3, 30)
+            .offset_for_timestamp(NOW + 3, Offset(30))
             .expect("look up the timestamp")
             .expect("a record should match");
-        assert_eq!((found.offset, found.timestamp), (28, NOW + 28));
+        assert_eq!((found.offset, found.timestamp), (Offset(28), NOW + 28));
     };
     check(&log);
     for last_shutdown in [LastShutdown::Unclean, LastShutdown::Clean] {
@@ -323,7 +337,10 @@ fn empty_last_batch_lets_readers_reach_log_end() {
     log.append(&header_of(&rejected), &rejected[HEADER_LEN..], NOW).expect_err("append should fail on a full disk");
     compact(&mut log, 0, compaction_options(), NOW).expect("compaction should be due");
     let left: Vec<_> = read_all(&log).iter().map(|batch| header_of(batch)).collect();
-    assert_eq!(left.iter().map(|header| (header.next_offset(), header.records_count)).collect::<Vec<_>>(), [(20, 0)]);
+    assert_eq!(
+        left.iter().map(|header| (header.next_offset(), header.records_count)).collect::<Vec<_>>(),
+        [(Offset(20), 0)]
+    );
 }
 
 #[test]
@@ -335,7 +352,7 @@ fn crash_after_compaction_leaves_no_stale_indexes() {
     // All segments have the same size and keys, so the compacted segment has the same size as the original first
     // segment.
     for (hour, key) in (0..5).flat_map(|hour| (0..10).map(move |key| (hour, key))) {
-        let mut builder = BatchBuilder::new().base_offset(log.log_end_offset()).leader_epoch(0);
+        let mut builder = BatchBuilder::new().base_offset(log.log_end_offset()).leader_epoch(LeaderEpoch(0));
         builder.push(NOW + hour * hour_ms, Some(format!("k{key}").as_bytes()), Some(b"value"), &[]);
         append_bytes(&mut log, &builder.build().expect("build the batch"));
     }
@@ -347,11 +364,11 @@ fn crash_after_compaction_leaves_no_stale_indexes() {
             log.reader().offset_for_timestamp(NOW + 3 * hour_ms, log.log_end_offset()).expect("look up the timestamp");
         found.map(|found| (found.offset, found.timestamp - NOW))
     };
-    assert_eq!(newest(&log), Some((30, 3 * hour_ms)));
+    assert_eq!(newest(&log), Some((Offset(30), 3 * hour_ms)));
     drop(log);
     disk.crash(CrashMode::Process);
     let (log, _) = open(&disk, &options, with_recovery_point(50), LastShutdown::Unclean);
-    assert_eq!(newest(&log), Some((30, 3 * hour_ms)));
+    assert_eq!(newest(&log), Some((Offset(30), 3 * hour_ms)));
 }
 
 #[test]
@@ -362,13 +379,13 @@ fn corrupt_log_is_not_compacted() {
     sync(&mut log);
     disk.corrupt(&dir().join(&log_names(&disk)[0]), |bytes| bytes[66] ^= 1).expect("modify the file");
     let compaction = log
-        .plan_compaction(0, 20, compaction_options(), NOW)
+        .plan_compaction(Offset(0), Offset(20), compaction_options(), NOW)
         .expect("plan compaction")
         .expect("compaction should be due");
     let result = compaction.run(&|| true, |_| panic!("no segment should be replaced"));
     assert!(matches!(result, Err(CompactionError::Corrupt { .. })), "{result:?}");
     assert!(
-        log.plan_compaction(0, 20, compaction_options(), NOW).expect("plan compaction").is_none(),
+        log.plan_compaction(Offset(0), Offset(20), compaction_options(), NOW).expect("plan compaction").is_none(),
         "compaction should not be retried on a corrupt log"
     );
     assert!(names(&disk).iter().all(|name| !name.ends_with(".cleaned")), "{:?}", names(&disk));
@@ -384,14 +401,14 @@ fn segment_corrupted_during_compaction_is_not_replaced() {
     let before = read_all(&log);
     sync(&mut log);
     let compaction = log
-        .plan_compaction(0, 20, compaction_options(), NOW)
+        .plan_compaction(Offset(0), Offset(20), compaction_options(), NOW)
         .expect("plan compaction")
         .expect("compaction should be due");
     let path = dir().join(&log_names(&disk)[0]);
     let result = compaction.run(&|| true, |cleaned| {
         if log.corrupt_ranges().is_empty() {
             disk.corrupt(&path, |bytes| bytes[66] ^= 1).expect("modify the file");
-            assert!(log.reader().read(0, 1000, true, 20).is_err());
+            assert!(log.reader().read(Offset(0), 1000, true, Offset(20)).is_err());
         }
         log.replace_segments(cleaned)
     });
@@ -408,11 +425,11 @@ fn compaction_does_not_restore_deleted_segments() {
     (0..30).for_each(|n| append(&mut log, Compression::None, &[("k", Some(&format!("{n}")))]));
     sync(&mut log);
     let compaction = log
-        .plan_compaction(0, 30, compaction_options(), NOW)
+        .plan_compaction(Offset(0), Offset(30), compaction_options(), NOW)
         .expect("plan compaction")
         .expect("compaction should be due");
-    log.advance_log_start(25);
-    log.apply_retention(NOW, 30).expect("apply retention");
+    log.advance_log_start(Offset(25));
+    log.apply_retention(NOW, Offset(30)).expect("apply retention");
     let left = log_names(&disk);
     // Compaction either fails to open the deleted files or finds that they are no longer part of the log.
     _ = compaction.run(&|| true, |cleaned| log.replace_segments(cleaned));
@@ -438,11 +455,11 @@ fn concurrent_retention_does_not_resurrect_deleted_key() {
     // Compaction plans to merge all segments into one, and retention deletes the first of them concurrently.
     log.set_options(LogOptions { segment_bytes: 1 << 20, ..small_segments() });
     let compaction = log
-        .plan_compaction(0, log.log_end_offset(), compaction_options(), NOW)
+        .plan_compaction(Offset(0), log.log_end_offset(), compaction_options(), NOW)
         .expect("plan compaction")
         .expect("compaction should be due");
     let result = compaction.run(&|| true, |cleaned| {
-        log.advance_log_start(4);
+        log.advance_log_start(Offset(4));
         log.apply_retention(NOW, log.log_end_offset()).expect("apply retention");
         log.replace_segments(cleaned)
     });
@@ -464,11 +481,11 @@ fn truncation_during_compaction_keeps_older_record() {
     fill(&mut log, 12);
     sync(&mut log);
     let compaction = log
-        .plan_compaction(0, log.log_end_offset(), compaction_options(), NOW)
+        .plan_compaction(Offset(0), log.log_end_offset(), compaction_options(), NOW)
         .expect("plan compaction")
         .expect("compaction should be due");
     let result = compaction.run(&|| true, |cleaned| {
-        log.truncate_to(13).expect("truncate the log");
+        log.truncate_to(Offset(13)).expect("truncate the log");
         log.replace_segments(cleaned)
     });
     assert!(matches!(result, Err(CompactionError::Aborted)), "{result:?}");
@@ -479,15 +496,15 @@ fn truncation_during_compaction_keeps_older_record() {
 #[test]
 fn truncation_during_compaction_is_not_corruption() {
     type Change = fn(&mut Log);
-    let truncate: Change = |log| log.truncate_to(2).expect("truncate the log");
-    let reset: Change = |log| log.truncate_fully_and_start_at(0, NOW).expect("reset the log");
+    let truncate: Change = |log| log.truncate_to(Offset(2)).expect("truncate the log");
+    let reset: Change = |log| log.truncate_fully_and_start_at(Offset(0), NOW).expect("reset the log");
     for change in [truncate, reset] {
         let disk = disk();
         let (mut log, _) = open(&disk, &small_segments(), with_recovery_point(0), LastShutdown::Clean);
         fill(&mut log, 20);
         sync(&mut log);
         let compaction = log
-            .plan_compaction(0, 20, compaction_options(), NOW)
+            .plan_compaction(Offset(0), Offset(20), compaction_options(), NOW)
             .expect("plan compaction")
             .expect("compaction should be due");
         let (log, changed) = (RefCell::new(log), Cell::new(false));
@@ -514,13 +531,13 @@ fn reset_reenables_compaction_after_corruption() {
     sync(&mut log);
     disk.corrupt(&dir().join(&log_names(&disk)[0]), |bytes| bytes[66] ^= 1).expect("modify the file");
     let compaction = log
-        .plan_compaction(0, 20, compaction_options(), NOW)
+        .plan_compaction(Offset(0), Offset(20), compaction_options(), NOW)
         .expect("plan compaction")
         .expect("compaction should be due");
     compaction
         .run(&|| true, |_| panic!("no segment should be replaced"))
         .expect_err("compaction should detect the corruption");
-    log.truncate_fully_and_start_at(0, NOW).expect("reset the log");
+    log.truncate_fully_and_start_at(Offset(0), NOW).expect("reset the log");
     fill(&mut log, 20);
     compact(&mut log, 0, compaction_options(), NOW).expect("compaction should be due");
 }
@@ -529,7 +546,7 @@ fn reset_reenables_compaction_after_corruption() {
 fn tombstone_for_transactional_record_is_retained() {
     let disk = disk();
     let (mut log, _) = open(&disk, &small_segments(), with_recovery_point(0), LastShutdown::Clean);
-    let mut builder = BatchBuilder::new().leader_epoch(0).producer(9, 0, 0).transactional();
+    let mut builder = BatchBuilder::new().leader_epoch(LeaderEpoch(0)).producer(9, 0, 0).transactional();
     builder.push(NOW, Some(b"gone"), Some(b"v"), &[]);
     append_bytes(&mut log, &builder.build().expect("build the batch"));
     append(&mut log, Compression::None, &[("gone", None)]);
@@ -545,10 +562,10 @@ fn tombstone_for_transactional_record_is_retained() {
 fn max_timestamp_ignores_compacted_records() {
     let disk = disk();
     let (mut log, _) = open(&disk, &small_segments(), with_recovery_point(0), LastShutdown::Clean);
-    let mut builder = BatchBuilder::new().leader_epoch(0).producer(9, 0, 0);
+    let mut builder = BatchBuilder::new().leader_epoch(LeaderEpoch(0)).producer(9, 0, 0);
     builder.push(NOW + 1000, Some(b"fill"), Some(b"v"), &[]);
     append_bytes(&mut log, &builder.build().expect("build the batch"));
-    let mut builder = BatchBuilder::new().base_offset(1).leader_epoch(0);
+    let mut builder = BatchBuilder::new().base_offset(Offset(1)).leader_epoch(LeaderEpoch(0));
     builder.push(NOW + 500, Some(b"latest"), Some(b"v"), &[]);
     append_bytes(&mut log, &builder.build().expect("build the batch"));
     fill(&mut log, 12);
@@ -558,7 +575,7 @@ fn max_timestamp_ignores_compacted_records() {
         .max_timestamp(log.log_end_offset())
         .expect("look up the maximum timestamp")
         .expect("a record should match");
-    assert_eq!((found.offset, found.timestamp), (1, NOW + 500));
+    assert_eq!((found.offset, found.timestamp), (Offset(1), NOW + 500));
 }
 
 #[test]
@@ -568,7 +585,7 @@ fn overdue_compaction_remains_due_after_abort() {
     (0..30).for_each(|n| append(&mut log, Compression::None, &[("k", Some(&format!("{n:0200}")))]));
     sync(&mut log);
     let compaction = log
-        .plan_compaction(0, 30, compaction_options(), NOW)
+        .plan_compaction(Offset(0), Offset(30), compaction_options(), NOW)
         .expect("plan compaction")
         .expect("compaction should be due");
     let replaced = Cell::new(0);
@@ -579,7 +596,7 @@ fn overdue_compaction_remains_due_after_abort() {
     assert!(matches!(result, Err(CompactionError::Aborted)) && replaced.get() == 1, "{result:?}");
     let overdue =
         CompactionOptions { min_cleanable_dirty_ratio: 1.0, max_compaction_lag_ms: 1000, ..compaction_options() };
-    assert!(log.plan_compaction(0, 30, overdue, NOW + 1001).expect("plan compaction").is_some());
+    assert!(log.plan_compaction(Offset(0), Offset(30), overdue, NOW + 1001).expect("plan compaction").is_some());
 }
 
 #[test]
@@ -590,14 +607,16 @@ fn full_disk_leaves_log_unchanged() {
     sync(&mut log);
     let before = read_all(&log);
     let compaction = || {
-        log.plan_compaction(0, 30, compaction_options(), NOW)
+        log.plan_compaction(Offset(0), Offset(30), compaction_options(), NOW)
             .expect("plan compaction")
             .expect("compaction should be due")
     };
     let (first, second) = (compaction(), compaction());
     let low_space = CompactionOptions { min_free_bytes: u64::MAX, ..compaction_options() };
-    let low_space =
-        log.plan_compaction(0, 30, low_space, NOW).expect("plan compaction").expect("compaction should be due");
+    let low_space = log
+        .plan_compaction(Offset(0), Offset(30), low_space, NOW)
+        .expect("plan compaction")
+        .expect("compaction should be due");
     assert!(matches!(low_space.run(&|| true, |_| panic!("no segment should be written")), Err(CompactionError::Io(_))));
     let failure = Failure::NoSpace;
     disk.inject_fault(FaultRule {
@@ -621,7 +640,7 @@ struct Fixture {
     disk: SimDisk,
     log: Log,
     rng: Rng,
-    first_dirty: i64,
+    first_dirty: Offset,
     now_ms: i64,
     all_records: Vec<Record>,
 }
@@ -630,7 +649,7 @@ impl Fixture {
     fn new(seed: u64) -> Self {
         let disk = disk();
         let (log, _) = open(&disk, &small_segments(), with_recovery_point(0), LastShutdown::Clean);
-        Fixture { disk, log, rng: Rng(seed), first_dirty: 0, now_ms: NOW, all_records: Vec::new() }
+        Fixture { disk, log, rng: Rng(seed), first_dirty: Offset(0), now_ms: NOW, all_records: Vec::new() }
     }
 
     fn write(&mut self) {
@@ -648,7 +667,7 @@ impl Fixture {
             append(&mut self.log, codec, &changes);
         }
         append_from_new_producer(&mut self.log, 10);
-        let from = self.all_records.last().map_or(0, |record| record.offset + 1);
+        let from = self.all_records.last().map_or(Offset(0), |record| record.offset + 1);
         self.all_records.extend(records(&self.log).into_iter().filter(|record| record.offset >= from));
     }
 
@@ -670,7 +689,7 @@ impl Fixture {
             retained.iter().all(|record| self.all_records.contains(record)),
             "retained records should be unchanged"
         );
-        assert_eq!(log.log_end_offset(), self.all_records.last().map_or(0, |record| record.offset + 1));
+        assert_eq!(log.log_end_offset(), self.all_records.last().map_or(Offset(0), |record| record.offset + 1));
     }
 }
 
@@ -704,7 +723,7 @@ fn snapshot_always_covers_compacted_range() {
         loop {
             for (mode, disk) in replay.images(replay.boundary() as u64, 24) {
                 let (log, _) = open(&disk, &small_segments(), with_recovery_point(0), LastShutdown::Unclean);
-                let end = before.last().map_or(0, |record| record.offset + 1);
+                let end = before.last().map_or(Offset(0), |record| record.offset + 1);
                 assert!(log.log_end_offset() >= end, "seed {seed}, boundary {}, {mode:?}", replay.boundary());
             }
             if replay.step().is_none() {

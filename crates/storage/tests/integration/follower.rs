@@ -2,6 +2,7 @@
 
 use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, SimDisk};
 use chronik_protocol::batch::{BatchHeader, Compression};
+use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::{
     AppendError, ChangeError, CheckpointedOffsets, LastShutdown, Log, LogOptions, ReadError, SequenceCheck,
 };
@@ -35,10 +36,23 @@ fn fetched_batches_are_stored_unmodified() {
     let gaps = [(7, 0), (8, 0), (20, 2), (21, 2), (22, 5), (90, 5), (91, 5), (300, 5), (301, 6), (400, 6)];
     let log = follower(&disk, &gaps);
     assert!(log_names(&disk).len() > 1, "test requires more than one segment");
-    assert_eq!((log.log_start_offset(), log.log_end_offset(), log.latest_epoch()), (0, 401, 6));
+    assert_eq!(
+        (log.log_start_offset(), log.log_end_offset(), log.latest_epoch()),
+        (Offset(0), Offset(401), LeaderEpoch(6))
+    );
     assert_eq!(read_all(&log).concat(), fetched(&gaps));
-    let ends = |log: &Log| [0, 1, 2, 4, 5, 6].map(|epoch| log.end_offset_for_epoch(epoch));
-    assert_eq!(ends(&log), [(0, 20), (0, 20), (2, 22), (2, 22), (5, 301), (6, 401)]);
+    let ends = |log: &Log| [0, 1, 2, 4, 5, 6].map(|epoch| log.end_offset_for_epoch(LeaderEpoch(epoch)));
+    assert_eq!(
+        ends(&log),
+        [
+            (LeaderEpoch(0), Offset(20)),
+            (LeaderEpoch(0), Offset(20)),
+            (LeaderEpoch(2), Offset(22)),
+            (LeaderEpoch(2), Offset(22)),
+            (LeaderEpoch(5), Offset(301)),
+            (LeaderEpoch(6), Offset(401))
+        ]
+    );
     for (last_shutdown, recovery_point) in [
         (LastShutdown::Clean, 401),
         (LastShutdown::Unclean, 0),
@@ -73,7 +87,11 @@ fn invalid_fetched_batches_are_rejected_with_specific_errors() {
     };
     let mut append_error = |bytes: &[u8]| {
         let error = log.append_as_follower(bytes, NOW).expect_err("append should be rejected");
-        assert_eq!((log.log_end_offset(), log.is_failed()), (4, false), "a rejected append should not change the log");
+        assert_eq!(
+            (log.log_end_offset(), log.is_failed()),
+            (Offset(4), false),
+            "a rejected append should not change the log"
+        );
         error
     };
     let at = |position| position == second;
@@ -92,10 +110,22 @@ fn invalid_fetched_batches_are_rejected_with_specific_errors() {
         "base offset above the maximum"
     );
     assert!(matches!(append_error(&change(100, 0)), AppendError::Corrupt { position } if at(position)));
-    assert!(matches!(append_error(&fetched(&[(3, 4)])), AppendError::Overlap { base_offset: 3, end: 4 }));
-    assert!(matches!(append_error(&fetched(&[(5, 4), (5, 4)])), AppendError::Overlap { base_offset: 5, end: 6 }));
-    assert!(matches!(append_error(&fetched(&[(5, 3)])), AppendError::StaleLeaderEpoch { epoch: 3, latest: 4 }));
-    assert!(matches!(append_error(&fetched(&[(5, 6), (6, 5)])), AppendError::StaleLeaderEpoch { epoch: 5, latest: 6 }));
+    assert!(matches!(
+        append_error(&fetched(&[(3, 4)])),
+        AppendError::Overlap { base_offset: Offset(3), end: Offset(4) }
+    ));
+    assert!(matches!(
+        append_error(&fetched(&[(5, 4), (5, 4)])),
+        AppendError::Overlap { base_offset: Offset(5), end: Offset(6) }
+    ));
+    assert!(matches!(
+        append_error(&fetched(&[(5, 3)])),
+        AppendError::StaleLeaderEpoch { epoch: LeaderEpoch(3), latest: LeaderEpoch(4) }
+    ));
+    assert!(matches!(
+        append_error(&fetched(&[(5, 6), (6, 5)])),
+        AppendError::StaleLeaderEpoch { epoch: LeaderEpoch(5), latest: LeaderEpoch(6) }
+    ));
     log.append_as_follower(&good, NOW).expect("append as follower");
     assert_eq!(read_all(&log).concat(), [fetched(&[(3, 4)]), good].concat());
 }
@@ -107,7 +137,7 @@ fn follower_append_updates_producer_state() {
     log.append_as_follower(&[&idempotent_batch(5, 7, 3, 0, 2)[..], &idempotent_batch(9, 7, 3, 2, 1)].concat(), NOW)
         .expect("append as follower");
     let check_sequence = |sequence| log.producers().check(&header_of(&idempotent_batch(0, 7, 3, sequence, 1)), NOW);
-    assert_eq!(check_sequence(2), Ok(SequenceCheck::Duplicate { base_offset: 9, timestamp: NOW }));
+    assert_eq!(check_sequence(2), Ok(SequenceCheck::Duplicate { base_offset: Offset(9), timestamp: NOW }));
     assert_eq!(check_sequence(3), Ok(SequenceCheck::New));
     assert!(check_sequence(5).is_err());
 }
@@ -122,10 +152,10 @@ fn offset_gap_may_exceed_segment_offset_range() {
         let (mut log, _) = open(&disk, &options(), with_recovery_point(0), LastShutdown::Clean);
         let all = [first, vec![(FAR, 0), (near, 0), (near + 1, 1), (2 * FAR, 1)]].concat();
         log.append_as_follower(&fetched(&all), NOW).expect("append as follower");
-        assert_eq!((log.log_start_offset(), log.log_end_offset()), (0, 2 * FAR + 1));
+        assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(0), Offset(2 * FAR + 1)));
         assert_eq!(log_names(&disk)[0], "00000000000000000000.log", "the first segment should keep its base offset");
         for offset in [FAR, near, near + 1, 2 * FAR] {
-            let read = log.reader().read(offset, 1, true, i64::MAX).expect("read from the log");
+            let read = log.reader().read(Offset(offset), 1, true, Offset::MAX).expect("read from the log");
             assert_eq!(header_of(&read).base_offset, offset);
         }
         assert_eq!(read_all(&log).concat(), fetched(&all));
@@ -134,7 +164,7 @@ fn offset_gap_may_exceed_segment_offset_range() {
             let copy = disk.image(CrashMode::KeepNone, 1);
             let (reopened, recovery) = open(&copy, &options(), with_recovery_point(0), last_shutdown);
             assert_eq!((recovery.truncated_at, &recovery.corrupt_ranges[..]), (None, &[][..]));
-            assert_eq!((reopened.log_start_offset(), read_all(&reopened).concat()), (0, fetched(&all)));
+            assert_eq!((reopened.log_start_offset(), read_all(&reopened).concat()), (Offset(0), fetched(&all)));
         }
     }
 }
@@ -228,9 +258,9 @@ fn truncation_inside_gap_ends_log_before_gap() {
         let disk = disk();
         let all = [(7, 0), (8, 0), (50, 0), (71, 0), (80, 0)];
         let mut log = follower(&disk, &all);
-        assert_eq!(log.end_after_truncation(to).expect("find the truncation point"), end);
-        log.truncate_to(to).expect("truncate the log");
-        assert_eq!((log.log_end_offset(), log.synced_offset()), (end, end), "truncating to {to}");
+        assert_eq!(log.end_after_truncation(Offset(to)).expect("find the truncation point"), end);
+        log.truncate_to(Offset(to)).expect("truncate the log");
+        assert_eq!((log.log_end_offset(), log.synced_offset()), (Offset(end), Offset(end)), "truncating to {to}");
         let mut kept: Vec<_> = all.into_iter().filter(|(offset, _)| *offset < end).collect();
         log.append_as_follower(&fetched(&[(72, 1)]), NOW).expect("append as follower");
         kept.push((72, 1));
@@ -284,12 +314,15 @@ fn crash_during_reset_leaves_old_or_new_log() {
         let old = read_all(&log);
         let synced = old.len() - 2;
         disk.record();
-        log.truncate_fully_and_start_at(at, NOW).expect("reset the log");
-        assert_eq!((log.log_start_offset(), log.log_end_offset(), log.synced_offset()), (at, at, at));
-        assert_eq!((log.latest_epoch(), log.producers().len(), read_all(&log).len()), (-1, 0, 0));
+        log.truncate_fully_and_start_at(Offset(at), NOW).expect("reset the log");
+        assert_eq!(
+            (log.log_start_offset(), log.log_end_offset(), log.synced_offset()),
+            (Offset(at), Offset(at), Offset(at))
+        );
+        assert_eq!((log.latest_epoch(), log.producers().len(), read_all(&log).len()), (LeaderEpoch::UNKNOWN, 0, 0));
         let (done, mut seen) = (disk.boundary(), [false; 2]);
         let images = each_crash(&disk, &options(), |boundary, log| {
-            let is_new = (log.log_start_offset(), log.log_end_offset()) == (at, at);
+            let is_new = (log.log_start_offset(), log.log_end_offset()) == (Offset(at), Offset(at));
             let found = read_all(log);
             let is_old = found.len() >= synced && old.starts_with(&found);
             assert!(
@@ -305,7 +338,7 @@ fn crash_during_reset_leaves_old_or_new_log() {
         sync(&mut log);
         let (reopened, _) =
             open(&disk.image(CrashMode::KeepNone, 1), &options(), with_recovery_point(0), LastShutdown::Unclean);
-        assert_eq!((reopened.log_start_offset(), read_all(&reopened).concat()), (at, fetched(&[(at + 2, 9)])));
+        assert_eq!((reopened.log_start_offset(), read_all(&reopened).concat()), (Offset(at), fetched(&[(at + 2, 9)])));
         assert_eq!(reopened.epochs(), log.epochs());
     }
 }
@@ -322,7 +355,7 @@ fn crash_during_truncation_keeps_retained_batches() {
         let old = read_all(&log);
         let synced = old.len() - 2;
         disk.record();
-        log.truncate_to(to).expect("truncate the log");
+        log.truncate_to(Offset(to)).expect("truncate the log");
         let kept = read_all(&log);
         assert!(old.starts_with(&kept) && kept.len() < old.len());
         assert!(header_of(&old[kept.len()]).last_offset() >= to);
@@ -339,7 +372,7 @@ fn crash_during_truncation_keeps_retained_batches() {
 
 /// Asserts that the leader epoch cache matches the epochs of `batches`.
 fn check_epochs(log: &Log, batches: &[Vec<u8>]) {
-    let mut expected: Vec<(i32, i64)> = Vec::new();
+    let mut expected: Vec<(LeaderEpoch, Offset)> = Vec::new();
     for BatchHeader { partition_leader_epoch: epoch, base_offset, .. } in batches.iter().map(|batch| header_of(batch)) {
         if expected.last().is_none_or(|(last, _)| *last < epoch) {
             expected.push((epoch, base_offset));
@@ -357,7 +390,7 @@ fn truncation_after_large_gap_keeps_gap_valid() {
     let far = 1 << 40;
     let all: Vec<_> = (0..4).map(|n| (n, 0)).chain((0..60).map(|n| (far + n, 0))).collect();
     let mut log = follower(&disk, &all);
-    log.truncate_to(far + 3).expect("truncate the log");
+    log.truncate_to(Offset(far + 3)).expect("truncate the log");
     let (reopened, _) =
         open(&disk.image(CrashMode::KeepNone, 1), &options(), with_recovery_point(0), LastShutdown::Unclean);
     assert_eq!(read_all(&reopened).concat(), fetched(&all[..7]));
@@ -366,7 +399,8 @@ fn truncation_after_large_gap_keeps_gap_valid() {
 #[test]
 fn truncation_on_full_disk_can_be_retried() {
     type Change = fn(&mut Log) -> Result<(), ChangeError>;
-    let changes: [Change; 2] = [|log| log.truncate_to(41), |log| log.truncate_fully_and_start_at(41, NOW)];
+    let changes: [Change; 2] =
+        [|log| log.truncate_to(Offset(41)), |log| log.truncate_fully_and_start_at(Offset(41), NOW)];
     for change in changes {
         let mut rejected = 0;
         for (call, path_contains) in
@@ -419,11 +453,11 @@ fn snapshot_from_failed_truncation_is_removed_by_next() {
         times: 1,
         failure: Failure::NoSpace,
     });
-    log.truncate_to(61).expect_err("truncation should fail on a full disk");
-    log.truncate_to(41).expect("truncate the log");
+    log.truncate_to(Offset(61)).expect_err("truncation should fail on a full disk");
+    log.truncate_to(Offset(41)).expect("truncate the log");
     let (reopened, recovery) =
         open(&disk.image(CrashMode::KeepNone, 1), &options(), with_recovery_point(0), LastShutdown::Unclean);
-    assert_eq!((reopened.log_end_offset(), &recovery.corrupt_ranges[..]), (41, &[][..]));
+    assert_eq!((reopened.log_end_offset(), &recovery.corrupt_ranges[..]), (Offset(41), &[][..]));
 }
 
 /// Truncation must remove a leader epoch that has no records. Otherwise, a leader that does not know that epoch would
@@ -432,15 +466,22 @@ fn snapshot_from_failed_truncation_is_removed_by_next() {
 fn truncation_at_log_end_removes_empty_epoch() {
     let disk = disk();
     let mut log = follower(&disk, &[(98, 4), (99, 5)]);
-    log.truncate_to(100).expect("truncate the log");
-    assert_eq!((log.latest_epoch(), read_all(&log).len()), (5, 2), "an epoch that has records should be kept");
-    log.advance_log_start(100);
+    log.truncate_to(Offset(100)).expect("truncate the log");
+    assert_eq!(
+        (log.latest_epoch(), read_all(&log).len()),
+        (LeaderEpoch(5), 2),
+        "an epoch that has records should be kept"
+    );
+    log.advance_log_start(Offset(100));
     assert_eq!(log.latest_epoch(), 5);
-    log.truncate_to(100).expect("truncate the log");
-    assert_eq!((log.latest_epoch(), log.log_start_offset(), log.log_end_offset()), (-1, 100, 100));
+    log.truncate_to(Offset(100)).expect("truncate the log");
+    assert_eq!(
+        (log.latest_epoch(), log.log_start_offset(), log.log_end_offset()),
+        (LeaderEpoch::UNKNOWN, Offset(100), Offset(100))
+    );
     log.append_as_follower(&fetched(&[(100, 4)]), NOW).expect("append as follower");
     sync(&mut log);
-    let checkpointed = CheckpointedOffsets { log_start_offset: 100, recovery_point: 0 };
+    let checkpointed = CheckpointedOffsets { log_start_offset: Offset(100), recovery_point: Offset(0) };
     let (reopened, _) = open(&disk.image(CrashMode::KeepNone, 1), &options(), checkpointed, LastShutdown::Unclean);
     assert_eq!(
         read_all(&reopened).concat(),
@@ -451,11 +492,14 @@ fn truncation_at_log_end_removes_empty_epoch() {
 
 #[test]
 fn log_without_files_ends_at_start_offset() {
-    let checkpointed = CheckpointedOffsets { log_start_offset: 7, recovery_point: 7 };
+    let checkpointed = CheckpointedOffsets { log_start_offset: Offset(7), recovery_point: Offset(7) };
     let (mut log, _) = open(&disk(), &options(), checkpointed, LastShutdown::Clean);
-    assert_eq!([0, 7, 9].map(|offset| log.end_after_truncation(offset).expect("find the truncation point")), [7, 7, 7]);
-    assert!(matches!(log.truncate_to(6), Err(ChangeError::BelowLogStart { .. })));
-    log.truncate_to(7).expect("truncate the log");
+    assert_eq!(
+        [0, 7, 9].map(|offset| log.end_after_truncation(Offset(offset)).expect("find the truncation point")),
+        [7, 7, 7]
+    );
+    assert!(matches!(log.truncate_to(Offset(6)), Err(ChangeError::BelowLogStart { .. })));
+    log.truncate_to(Offset(7)).expect("truncate the log");
 }
 
 #[test]
@@ -463,12 +507,15 @@ fn existing_readers_observe_log_reset() {
     let disk = disk();
     let mut log = multi_segment_log(&disk);
     let reader = log.reader();
-    assert!(!reader.read(40, 1, true, 112).expect("read from the log").is_empty());
-    log.truncate_fully_and_start_at(200, NOW).expect("reset the log");
-    assert!(matches!(reader.read(40, 1, true, 112), Err(ReadError::OutOfRange { log_start_offset: 200, .. })));
-    assert!(reader.read(200, 1, true, i64::MAX).expect("read from the log").is_empty());
+    assert!(!reader.read(Offset(40), 1, true, Offset(112)).expect("read from the log").is_empty());
+    log.truncate_fully_and_start_at(Offset(200), NOW).expect("reset the log");
+    assert!(matches!(
+        reader.read(Offset(40), 1, true, Offset(112)),
+        Err(ReadError::OutOfRange { log_start_offset: Offset(200), .. })
+    ));
+    assert!(reader.read(Offset(200), 1, true, Offset::MAX).expect("read from the log").is_empty());
     log.append_as_follower(&fetched(&[(200, 8)]), NOW).expect("append as follower");
-    assert_eq!(reader.read(200, 1, true, i64::MAX).expect("read from the log"), fetched(&[(200, 8)]));
+    assert_eq!(reader.read(Offset(200), 1, true, Offset::MAX).expect("read from the log"), fetched(&[(200, 8)]));
 }
 
 #[test]
@@ -476,7 +523,7 @@ fn reset_to_an_offset_that_could_overflow_is_rejected() {
     let disk = disk();
     let mut log = multi_segment_log(&disk);
     let end = log.log_end_offset();
-    assert!(matches!(log.truncate_fully_and_start_at(i64::MAX, NOW), Err(ChangeError::Io(_))));
+    assert!(matches!(log.truncate_fully_and_start_at(Offset::MAX, NOW), Err(ChangeError::Io(_))));
     assert_eq!((log.is_failed(), log.log_end_offset()), (false, end));
 }
 
@@ -487,12 +534,12 @@ fn stale_ticket_writes_no_files_after_reset() {
     let mut log = multi_segment_log(&disk);
     log.snapshot_producers();
     let ticket = log.sync_ticket().expect("log should have unflushed writes");
-    log.truncate_fully_and_start_at(50, NOW).expect("reset the log");
+    log.truncate_fully_and_start_at(Offset(50), NOW).expect("reset the log");
     ticket.run().expect("run the sync ticket");
     log.complete_sync(&ticket);
-    assert_eq!((log.synced_offset(), log.log_end_offset()), (50, 50));
+    assert_eq!((log.synced_offset(), log.log_end_offset()), (Offset(50), Offset(50)));
     assert!(names(&disk).iter().all(|name| !name.ends_with(".snapshot")), "{:?}", names(&disk));
-    let checkpointed = CheckpointedOffsets { log_start_offset: 0, recovery_point: 0 };
+    let checkpointed = CheckpointedOffsets { log_start_offset: Offset(0), recovery_point: Offset(0) };
     let (reopened, recovery) = open(&disk, &options(), checkpointed, LastShutdown::Unclean);
-    assert_eq!((reopened.log_end_offset(), &recovery.corrupt_ranges[..]), (50, &[][..]));
+    assert_eq!((reopened.log_end_offset(), &recovery.corrupt_ranges[..]), (Offset(50), &[][..]));
 }

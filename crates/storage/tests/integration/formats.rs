@@ -1,10 +1,10 @@
 //! Byte-exact tests of the on-disk formats, both Kafka's and Chronik's own.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use chronik_env::fs::{Disk, replace_file};
 use chronik_protocol::batch::Compression;
+use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId};
 use chronik_storage::checkpoint::{self, CheckpointError};
 use chronik_storage::{LastShutdown, LogOptions};
 
@@ -50,7 +50,7 @@ fn partition_files_match_kafka_format() {
     batches.iter().for_each(|batch| append_bytes(&mut log, batch));
     let idempotent = idempotent_batch(7, 0x1234, 3, 5, 2);
     let mut header = header_of(&idempotent);
-    header.partition_leader_epoch = 8;
+    header.partition_leader_epoch = LeaderEpoch(8);
     log.append(&header, &idempotent[61..], NOW).expect("append a batch");
     // A small active segment gets no index files or snapshot until the next segment is rolled.
     log.set_options(LogOptions { segment_ms: 0, ..options });
@@ -136,10 +136,11 @@ fn offset_checkpoint_round_trips() {
     let path = PathBuf::from("/data").join(checkpoint::RECOVERY_POINT);
     assert_eq!(
         checkpoint::read_offsets(&disk, &path).expect("a missing checkpoint should read as empty"),
-        BTreeMap::new()
+        checkpoint::Offsets::new()
     );
-    let offsets =
-        BTreeMap::from([(("a.b".to_owned(), 10), 7), (("a.b".to_owned(), 2), i64::MAX), (("z".to_owned(), 0), 0)]);
+    let offsets = [("a.b", 10, 7), ("a.b", 2, i64::MAX), ("z", 0, 0)]
+        .map(|(topic, partition, offset)| ((topic.to_owned(), PartitionId(partition)), Offset(offset)))
+        .into();
     checkpoint::write_offsets(&disk, &path, &offsets).expect("write the checkpoint");
     let text = chronik_env::fs::read_file(&disk, &path, 1000).expect("read the file").expect("file should exist");
     assert_eq!(String::from_utf8_lossy(&text), "0\n3\na.b 2 9223372036854775807\na.b 10 7\nz 0 0\n# crc32c e56db177\n");

@@ -3,6 +3,7 @@
 use chronik_env::fs::{Disk, replace_file};
 use chronik_env::sim_disk::SimDisk;
 use chronik_protocol::batch::Compression;
+use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::{CorruptRange, LastShutdown, Log, LogOptions, ReadError};
 
 use crate::common::*;
@@ -55,7 +56,7 @@ fn delete_snapshots(disk: &SimDisk) {
 }
 
 fn is_corrupt(log: &Log, offset: i64) -> bool {
-    matches!(log.reader().read(offset, 1 << 20, true, log.log_end_offset()), Err(ReadError::Corrupt { .. }))
+    matches!(log.reader().read(Offset(offset), 1 << 20, true, log.log_end_offset()), Err(ReadError::Corrupt { .. }))
 }
 
 /// Asserts that only the batch at offset `bad` is reported as corrupt, and that all other batches are readable.
@@ -90,7 +91,10 @@ fn corruption_after_gap_is_reported_to_readers() {
     }
     disk.corrupt(&dir().join(&logs[2]), |bytes| bytes.fill(0xff)).expect("modify the file");
     let (log, recovery) = open(&disk, &options(), with_recovery_point(50), LastShutdown::Unclean);
-    assert_eq!((recovery.corrupt_ranges[0].from_offset, recovery.corrupt_ranges[0].to_offset), (last, 50));
+    assert_eq!(
+        (recovery.corrupt_ranges[0].from_offset, recovery.corrupt_ranges[0].to_offset),
+        (Offset(last), Offset(50))
+    );
     assert!(is_corrupt(&log, gap), "a read in the gap should report corruption instead of returning nothing");
 }
 
@@ -98,8 +102,13 @@ fn corruption_after_gap_is_reported_to_readers() {
 /// checksum.
 fn write_ranges(disk: &SimDisk, range: CorruptRange) {
     let mut out = vec![0, 1, 0, 0, 0, 0, 0, 0, 0, 1];
-    let numbers =
-        [range.segment, range.from_position as i64, range.to_position as i64, range.from_offset, range.to_offset];
+    let numbers = [
+        range.segment,
+        Offset(range.from_position as i64),
+        Offset(range.to_position as i64),
+        range.from_offset,
+        range.to_offset,
+    ];
     numbers.iter().for_each(|number| out.extend_from_slice(&number.to_be_bytes()));
     let crc = crc32c::crc32c_append(crc32c::crc32c(&out[..2]), &out[6..]);
     out[2..6].copy_from_slice(&crc.to_be_bytes());
@@ -111,9 +120,18 @@ fn log_truncated_inside_first_header_accepts_appends() {
     let disk = disk();
     write_log(&disk, 5);
     let (segment, from_offset, to_offset) = (0, 0, 1);
-    write_ranges(&disk, CorruptRange { segment, from_position: 30, to_position: 199, from_offset, to_offset });
+    write_ranges(
+        &disk,
+        CorruptRange {
+            segment: Offset(segment),
+            from_position: 30,
+            to_position: 199,
+            from_offset: Offset(from_offset),
+            to_offset: Offset(to_offset),
+        },
+    );
     let (mut log, _) = open(&disk, &options(), with_recovery_point(5), LastShutdown::Unclean);
-    log.truncate_to(0).expect("truncate the log");
+    log.truncate_to(Offset(0)).expect("truncate the log");
     append_some(&mut log, 1, 130);
     assert_eq!(read_all(&log).len(), 1);
 }
@@ -124,7 +142,16 @@ fn corrupt_range_past_log_end_hides_no_new_batch() {
         let disk = disk();
         write_log(&disk, 5);
         let (segment, from_position, to_position) = (0, 0, 0);
-        write_ranges(&disk, CorruptRange { segment, from_position, to_position, from_offset: 5, to_offset: 9 });
+        write_ranges(
+            &disk,
+            CorruptRange {
+                segment: Offset(segment),
+                from_position,
+                to_position,
+                from_offset: Offset(5),
+                to_offset: Offset(9),
+            },
+        );
         let (mut log, recovery) = open(&disk, &options(), with_recovery_point(5), last_shutdown);
         assert_eq!(recovery.corrupt_ranges, []);
         append_some(&mut log, 4, 130);
@@ -221,7 +248,7 @@ fn timestamp_lookup_rejects_record_outside_batch_range() {
     disk.corrupt(&dir().join(name), forge).expect("modify the file");
     let (log, _) = open(&disk, &options(), with_recovery_point(30), LastShutdown::Unclean);
     let timestamp = header_of(&batches[3]).max_timestamp;
-    match log.reader().offset_for_timestamp(timestamp, 30) {
+    match log.reader().offset_for_timestamp(timestamp, Offset(30)) {
         Err(ReadError::Corrupt { .. }) => {}
         Ok(Some(found)) if found.offset < 3 => panic!("test setup error: batches share a timestamp: {found:?}"),
         other => panic!("{other:?}"),
@@ -245,7 +272,7 @@ fn lowered_base_offset_does_not_hide_previous_batch() {
             // Offsets are read in reverse, because a sequential read would continue at the cached file position and
             // skip the index lookup.
             for offset in (lowest..bad).chain(bad + 1..30).rev() {
-                let found = log.reader().read(offset, 1, true, 30);
+                let found = log.reader().read(Offset(offset), 1, true, Offset(30));
                 assert_eq!(
                     found.ok().as_deref(),
                     Some(&batches[offset as usize][..]),
@@ -293,14 +320,18 @@ fn out_of_order_leader_epoch_is_repaired() {
             flip(&disk, bad, LEADER_EPOCH + byte, bit);
             let (log, _) = open(
                 &disk,
-                &LogOptions { max_leader_epoch: 9, ..options() },
+                &LogOptions { max_leader_epoch: LeaderEpoch(9), ..options() },
                 with_recovery_point(recovery_point),
                 last_shutdown,
             );
             let epochs: Vec<_> = log.epochs().entries().iter().map(|entry| (entry.epoch, entry.start_offset)).collect();
             let case =
                 format!("bit {bit} of byte {byte} at offset {bad}, {last_shutdown:?}, recovery point {recovery_point}");
-            assert_eq!(epochs, [(2, 0), (5, 20), (8, 40)], "{case}");
+            assert_eq!(
+                epochs,
+                [(LeaderEpoch(2), Offset(0)), (LeaderEpoch(5), Offset(20)), (LeaderEpoch(8), Offset(40))],
+                "{case}"
+            );
             assert!(read_all(&log) == batches && on_disk(&disk) == batches, "{case}");
         }
     }
@@ -318,8 +349,12 @@ fn corrupt_or_stale_epoch_checkpoint_changes_no_batch() {
         let batches = write_log_with_epochs(&disk);
         replace_file(&disk, &dir().join("leader-epoch-checkpoint"), format!("0\n{entries}\n").as_bytes())
             .expect("write the file");
-        let (log, _) =
-            open(&disk, &LogOptions { max_leader_epoch: 2, ..options() }, with_recovery_point(60), last_shutdown);
+        let (log, _) = open(
+            &disk,
+            &LogOptions { max_leader_epoch: LeaderEpoch(2), ..options() },
+            with_recovery_point(60),
+            last_shutdown,
+        );
         (0..60).rev().for_each(|offset| assert!(!is_corrupt(&log, offset)));
         assert!(on_disk(&disk) == batches, "{entries:?}, {last_shutdown:?}");
     }
@@ -351,7 +386,7 @@ fn epoch_missing_from_checkpoint_is_repaired() {
         flip(&disk, bad, LEADER_EPOCH + 1, 0);
         let (log, _) = open(
             &disk,
-            &LogOptions { max_leader_epoch: 9, ..options() },
+            &LogOptions { max_leader_epoch: LeaderEpoch(9), ..options() },
             with_recovery_point(30),
             LastShutdown::Unclean,
         );

@@ -11,6 +11,7 @@ use chronik_env::sim_disk::SimDisk;
 use chronik_protocol::batch::Compression;
 use chronik_protocol::compression::Limits;
 use chronik_protocol::records::iterate;
+use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::{FileCache, LastShutdown, Log, LogOptions, LogReader, ReadError, TimestampedOffset};
 
 use crate::common::*;
@@ -21,7 +22,7 @@ const CODECS: [Compression; 5] =
 /// A reference model that lists every batch and every record's (offset, timestamp) in order.
 struct Model {
     batches: Vec<Bytes>,
-    records: Vec<(i64, i64)>,
+    records: Vec<(Offset, i64)>,
 }
 
 impl Model {
@@ -36,30 +37,32 @@ impl Model {
         Model { batches: batches.to_vec(), records }
     }
 
-    fn first_at_or_after(&self, timestamp: i64, start: i64, before: i64) -> Option<(i64, i64)> {
+    fn first_at_or_after(&self, timestamp: i64, start: Offset, before: Offset) -> Option<(Offset, i64)> {
         self.records.iter().find(|(offset, at)| *at >= timestamp && *offset >= start && *offset < before).copied()
     }
 
-    fn max_timestamp(&self, start: i64, before: i64) -> Option<(i64, i64)> {
+    fn max_timestamp(&self, start: Offset, before: Offset) -> Option<(Offset, i64)> {
         let inside = self.records.iter().filter(|(offset, at)| *offset >= start && *offset < before && *at >= 0);
-        inside.fold(None, |best: Option<(i64, i64)>, record| match best {
+        inside.fold(None, |best: Option<(Offset, i64)>, record| match best {
             Some(best) if best.1 >= record.1 => Some(best),
             _ => Some(*record),
         })
     }
 }
 
-fn random_batch(rng: &mut Rng, base: i64) -> Bytes {
+fn random_batch(rng: &mut Rng, base: Offset) -> Bytes {
     let codec = CODECS[rng.below(5) as usize];
     let spread = [1, 3, 1000][rng.below(3) as usize];
-    let drift = base * [0, 1, 7][rng.below(3) as usize];
+    let drift = base.0 * [0, 1, 7][rng.below(3) as usize];
     let timestamps: Vec<i64> = (0..1 + rng.below(5))
         .map(|_| if rng.below(20) == 0 { -1 } else { 1_000_000 + drift + rng.below(spread) as i64 })
         .collect();
     let value_len = rng.below(250) as usize;
     if rng.below(6) == 0 {
-        let builder =
-            chronik_protocol::builder::BatchBuilder::new().base_offset(base).leader_epoch(0).compression(codec, None);
+        let builder = chronik_protocol::builder::BatchBuilder::new()
+            .base_offset(base)
+            .leader_epoch(LeaderEpoch(0))
+            .compression(codec, None);
         let mut builder = builder.log_append_time(1_000_000 + drift);
         timestamps.iter().for_each(|timestamp| builder.push(*timestamp, None, Some(&vec![b'v'; value_len]), &[]));
         return builder.build().expect("build the batch");
@@ -81,7 +84,7 @@ fn check(log: &Log, model: &Model, rng: &mut Rng) {
     assert!(reader.read(end, 100, true, end).expect("the log end offset should be readable").is_empty());
 }
 
-fn check_times(reader: &LogReader, model: &Model, start: i64, before: i64, rng: &mut Rng) {
+fn check_times(reader: &LogReader, model: &Model, start: Offset, before: Offset, rng: &mut Rng) {
     let pair = |found: Option<TimestampedOffset>| found.map(|found| (found.offset, found.timestamp));
     let sampled = model.records[rng.below(model.records.len() as u64) as usize].1;
     for timestamp in [sampled - 1, sampled, sampled + 1, 0, i64::MAX] {
@@ -99,7 +102,7 @@ fn check_times(reader: &LogReader, model: &Model, start: i64, before: i64, rng: 
     );
 }
 
-fn check_read(reader: &LogReader, model: &Model, start: i64, before: i64, end: i64, rng: &mut Rng) {
+fn check_read(reader: &LogReader, model: &Model, start: Offset, before: Offset, end: Offset, rng: &mut Rng) {
     let from = start + rng.below((end - start) as u64 + 1) as i64;
     let max_bytes = [0, 1, 61, 200, 1000, 5000, 100_000][rng.below(7) as usize];
     let at_least_one = rng.below(2) == 0;
@@ -137,7 +140,7 @@ fn reopen(
     disk: &SimDisk,
     options: &LogOptions,
     last_shutdown: LastShutdown,
-    recovery_point: i64,
+    recovery_point: Offset,
     rng: &mut Rng,
 ) -> Log {
     // Half of the runs allow only one open file and one small index in memory.
@@ -180,7 +183,7 @@ fn lookups_match_linear_scan() {
         let mut rng = Rng(seed);
         let disk = disk();
         let options = random_options(&mut rng);
-        let mut log = reopen(&disk, &options, LastShutdown::Clean, 0, &mut rng);
+        let mut log = reopen(&disk, &options, LastShutdown::Clean, Offset(0), &mut rng);
         let mut batches = Vec::new();
         for _ in 0..8 {
             let count = 1 + rng.below(25);
@@ -199,17 +202,17 @@ fn lookups_match_linear_scan() {
                     if rng.below(2) == 0 {
                         corrupt_indexes(&disk, &mut rng);
                     }
-                    let recovery_point = rng.below(log.log_end_offset() as u64 + 1) as i64;
+                    let recovery_point = rng.below(log.log_end_offset().0 as u64 + 1) as i64;
                     let start = log.log_start_offset();
-                    log = reopen(&disk, &options, LastShutdown::Unclean, recovery_point, &mut rng);
+                    log = reopen(&disk, &options, LastShutdown::Unclean, Offset(recovery_point), &mut rng);
                     log.advance_log_start(start);
                 }
                 2 => {
-                    let offset = rng.below(log.log_end_offset() as u64 + 1) as i64;
-                    if offset >= log.log_start_offset() {
-                        log.truncate_to(offset).expect("truncate the log");
+                    let offset = rng.below(log.log_end_offset().0 as u64 + 1) as i64;
+                    if offset >= log.log_start_offset().0 {
+                        log.truncate_to(Offset(offset)).expect("truncate the log");
                         batches.retain(|batch| header_of(batch).last_offset() < offset);
-                        let end = batches.last().map_or(0, |batch| header_of(batch).next_offset());
+                        let end = batches.last().map_or(Offset(0), |batch| header_of(batch).next_offset());
                         assert_eq!(log.log_end_offset(), end);
                     }
                     log.advance_log_start(log.log_start_offset().min(log.log_end_offset()));

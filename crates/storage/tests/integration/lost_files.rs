@@ -3,6 +3,7 @@
 use chronik_env::fs::Disk;
 use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::batch::{BatchHeader, Compression, HEADER_LEN};
+use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::{
     CheckpointedOffsets, LastShutdown, Log, LogOptions, OpenError, ReadError, ReplicaOptions, SequenceCheck,
 };
@@ -14,8 +15,8 @@ const BATCHES: i64 = 30;
 const END: i64 = 2 * BATCHES;
 
 fn replica(is_compacted: bool) -> LogOptions {
-    let replica = Some(ReplicaOptions { log_start_offset: 0, is_compacted });
-    LogOptions { segment_bytes: 700, max_leader_epoch: 7, replica, ..options() }
+    let replica = Some(ReplicaOptions { log_start_offset: Offset(0), is_compacted });
+    LogOptions { segment_bytes: 700, max_leader_epoch: LeaderEpoch(7), replica, ..options() }
 }
 
 /// Writes and closes a log with four segments and the leader epochs 0, 2 and 4. Returns its disk and batches.
@@ -24,7 +25,7 @@ fn write_log() -> (SimDisk, Vec<Vec<u8>>) {
     let (mut log, _) = open(&disk, &replica(false), with_recovery_point(0), LastShutdown::Clean);
     for number in 0..BATCHES {
         let batch = idempotent_batch(2 * number, 7, 0, 2 * number as i32, 2);
-        let header = BatchHeader { partition_leader_epoch: number as i32 / 10 * 2, ..header_of(&batch) };
+        let header = BatchHeader { partition_leader_epoch: LeaderEpoch(number as i32 / 10 * 2), ..header_of(&batch) };
         log.append(&header, &batch[HEADER_LEN..], NOW).expect("append a batch");
     }
     let batches = read_all(&log);
@@ -40,17 +41,17 @@ fn delete(disk: &SimDisk, name: &str) {
 /// Reads the log one batch at a time, and repairs each corrupt range from `batches`. Asserts that the reads return the
 /// original batches. Returns early if a range cannot be repaired in place, after truncating the log there.
 fn read_and_repair(log: &mut Log, batches: &[Vec<u8>], case: &str) {
-    assert_eq!((log.log_start_offset(), log.log_end_offset()), (0, END), "{case}");
+    assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(0), Offset(END)), "{case}");
     for (offset, batch) in (0..).step_by(2).zip(batches) {
-        let mut read = log.reader().read(offset, 1, true, END);
+        let mut read = log.reader().read(Offset(offset), 1, true, Offset(END));
         if let Err(ReadError::Corrupt { .. }) = read {
             let range = *log.corrupt_ranges().first().unwrap_or_else(|| panic!("{case}: no range at {offset}"));
             if !log.repair(&range, batch, NOW).expect("repair should not return an error") {
                 log.truncate_to(range.from_offset).expect("truncate the log");
-                assert_eq!((log.log_end_offset(), log.corrupt_ranges().len()), (offset, 0), "{case}");
+                assert_eq!((log.log_end_offset(), log.corrupt_ranges().len()), (Offset(offset), 0), "{case}");
                 return;
             }
-            read = log.reader().read(offset, 1, true, END);
+            read = log.reader().read(Offset(offset), 1, true, Offset(END));
         }
         assert!(read.as_ref().is_ok_and(|read| read == batch), "{case}: offset {offset}: {read:?}");
     }
@@ -101,7 +102,7 @@ fn segments_deleted_with_their_indexes_hide_no_record() {
 fn lost_directory_becomes_a_missing_range() {
     let (log, recovery) = open(&disk(), &replica(false), with_recovery_point(END), LastShutdown::Clean);
     let ranges: Vec<_> = recovery.corrupt_ranges.iter().map(|range| range.from_offset..range.to_offset).collect();
-    assert_eq!((log.log_start_offset(), ranges.len(), ranges.first()), (0, 1, Some(&(0..END))));
+    assert_eq!((log.log_start_offset(), ranges.len(), ranges.first()), (Offset(0), 1, Some(&(Offset(0)..Offset(END)))));
 }
 
 /// The CRC covers neither the base offset, nor the length, nor the leader epoch.
@@ -135,7 +136,7 @@ fn corrupt_header_of_last_batch_does_not_make_the_log_appear_newer() {
         };
         disk.corrupt(&dir().join(&last), flip).expect("modify the file");
         let (log, _) = open(&disk, &replica(false), with_recovery_point(0), LastShutdown::Unclean);
-        assert_eq!((log.log_end_offset(), log.latest_epoch()), (END - 2, 4), "byte {byte}");
+        assert_eq!((log.log_end_offset(), log.latest_epoch()), (Offset(END - 2), LeaderEpoch(4)), "byte {byte}");
     }
 }
 
@@ -164,7 +165,7 @@ fn replica_does_not_adopt_a_directory_of_unknown_topic() {
 #[test]
 fn checkpointed_log_start_only_excuses_deleted_segments() {
     let (disk, _) = write_log();
-    let checkpointed = CheckpointedOffsets { log_start_offset: 40, recovery_point: END };
+    let checkpointed = CheckpointedOffsets { log_start_offset: Offset(40), recovery_point: Offset(END) };
     let (log, _) = open(&disk, &replica(false), checkpointed, LastShutdown::Clean);
     assert_eq!(log.log_start_offset(), 0);
     let segments = log_names(&disk);
@@ -188,7 +189,7 @@ fn repaired_batch_is_recognized_as_duplicate_although_later_batches_exist() {
     let (mut log, recovery) = open(&disk, &replica(false), with_recovery_point(END), LastShutdown::Clean);
     assert!(log.repair(&recovery.corrupt_ranges[0], &batches[28], NOW).expect("repair should not return an error"));
     let retry = log.producers().check(&header_of(&batches[28]), NOW);
-    assert!(matches!(retry, Ok(SequenceCheck::Duplicate { base_offset: 56, .. })));
+    assert!(matches!(retry, Ok(SequenceCheck::Duplicate { base_offset: Offset(56), .. })));
 }
 
 #[test]
@@ -205,7 +206,7 @@ fn flipped_timestamp_does_not_expire_a_segment() {
     let flip = |bytes: &mut Vec<u8>| bytes[old.len() + MAX_TIMESTAMP + 2] ^= 1;
     disk.corrupt(&dir().join(&log_names(&disk)[0]), flip).expect("modify the file");
     let (log, _) = open(&disk, &options, with_recovery_point(2), LastShutdown::Clean);
-    assert_eq!(log.start_after_retention(NOW, 2).expect("read the timestamps"), 0);
+    assert_eq!(log.start_after_retention(NOW, Offset(2)).expect("read the timestamps"), 0);
 }
 
 /// The crash comes before the flush that would write the closed segment's summary.
@@ -221,7 +222,7 @@ fn emptied_segment_of_a_compacted_log_is_noticed_without_its_summary() {
     disk.corrupt(&segment, Vec::clear).expect("empty the segment");
     let (_, recovery) = open(&disk, &replica(true), with_recovery_point(flushed), LastShutdown::Unclean);
     let ranges: Vec<_> = recovery.corrupt_ranges.iter().map(|range| (range.from_offset, range.to_offset)).collect();
-    assert_eq!(ranges, [(0, flushed)]);
+    assert_eq!(ranges, [(Offset(0), flushed)]);
 }
 
 /// Recovery skips the CRCs below the recovery point, so it first notices the batch after the corrupt one.
@@ -231,7 +232,7 @@ fn flipped_length_is_attributed_to_its_own_batch() {
     let (size, segments) = (batches[0].len(), log_names(&disk));
     let last_closed = &segments[segments.len() - 2];
     disk.corrupt(&dir().join(last_closed), |bytes| bytes[size + 11] ^= 1).expect("modify the file");
-    let base_offset: i64 = last_closed[..20].parse().expect("the name is an offset");
+    let base_offset: Offset = last_closed[..20].parse().expect("the name is an offset");
     let (_, recovery) = open(&disk, &replica(false), with_recovery_point(base_offset + 6), LastShutdown::Unclean);
     let ranges: Vec<_> = recovery.corrupt_ranges.iter().map(|range| (range.from_offset, range.from_position)).collect();
     assert_eq!(ranges, [(base_offset + 2, size as u64)]);

@@ -12,6 +12,7 @@ use chronik_env::block::BlockPool;
 use chronik_env::fs::{Dir, DirEntry, DirLock, Disk, File, OpenMode, Space};
 use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::batch::Compression;
+use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId};
 use chronik_storage::{CheckpointedOffsets, FileCache, LastShutdown, Log, LogOptions, OpenError, checkpoint};
 
 use crate::common::*;
@@ -100,7 +101,7 @@ fn original() -> SimDisk {
             _ => batch(base, Compression::None, &[NOW + i], 200),
         };
         let mut header = header_of(&batch);
-        header.partition_leader_epoch = (i / 15) as i32;
+        header.partition_leader_epoch = LeaderEpoch((i / 15) as i32);
         log.append(&header, &batch[61..], NOW).expect("append a batch");
     }
     log.close().expect("close the log");
@@ -172,9 +173,9 @@ fn exercise(log: &mut Log, rng: &mut Rng) {
         _ = reader.offset_for_timestamp(timestamp, end);
     }
     _ = reader.max_timestamp(end);
-    _ = log.end_offset_for_epoch(1);
+    _ = log.end_offset_for_epoch(LeaderEpoch(1));
     _ = log.producers().check(&header_of(&idempotent_batch(end, 1, 1, 5, 1)), NOW);
-    log.assign_epoch(1000);
+    log.assign_epoch(LeaderEpoch(1000));
     append_some(log, 3, 50);
     match rng.below(4) {
         0 => drop(log.apply_retention(NOW + 1, end)),
@@ -230,8 +231,8 @@ fn mutated_log_files_are_handled_safely() {
         let last_shutdown = if rng.below(2) == 0 { LastShutdown::Clean } else { LastShutdown::Unclean };
         let recovery_point = [0, 5, 40, 66, 100, i64::MAX, -1][rng.below(7) as usize];
         let checkpointed = CheckpointedOffsets {
-            log_start_offset: [0, 0, 0, 10, 66, i64::MAX, -5][rng.below(7) as usize],
-            recovery_point,
+            log_start_offset: Offset([0, 0, 0, 10, 66, i64::MAX, -5][rng.below(7) as usize]),
+            recovery_point: Offset(recovery_point),
         };
         let (result, largest_read) = open_watched(&disk, &options(), checkpointed, last_shutdown);
         match result {
@@ -262,7 +263,8 @@ fn mutated_log_files_are_handled_safely() {
 #[test]
 fn mutated_checkpoint_is_handled_safely() {
     let path = PathBuf::from("/data").join(checkpoint::RECOVERY_POINT);
-    let offsets = (0..20).map(|i| ((format!("topic-{}", i % 7), i), i64::from(i) * 1000)).collect();
+    let offsets =
+        (0..20).map(|i| ((format!("topic-{}", i % 7), PartitionId(i)), Offset(i64::from(i) * 1000))).collect();
     for seed in 0..iterations() as u64 {
         let mut rng = Rng(seed);
         let disk = disk();

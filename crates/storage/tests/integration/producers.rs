@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use chronik_env::fs::Disk;
 use chronik_env::sim_disk::{CrashMode, Op};
 use chronik_protocol::builder::BatchBuilder;
+use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::{CheckpointedOffsets, LastShutdown, Log, LogOptions, SequenceCheck, SequenceError};
 
 use crate::common::*;
@@ -30,8 +31,8 @@ fn sequence_and_epoch_are_validated() {
     append(&mut log, 1, 0, 13, 2);
     assert_eq!(check(&log, 1, 0, 15, 1), Ok(SequenceCheck::New));
     assert_eq!(check(&log, 1, 0, 16, 1), out_of_order(15, 16), "sequence gap");
-    assert_eq!(check(&log, 1, 0, 10, 3), Ok(SequenceCheck::Duplicate { base_offset: 0, timestamp: NOW }));
-    assert_eq!(check(&log, 1, 0, 13, 2), Ok(SequenceCheck::Duplicate { base_offset: 3, timestamp: NOW }));
+    assert_eq!(check(&log, 1, 0, 10, 3), Ok(SequenceCheck::Duplicate { base_offset: Offset(0), timestamp: NOW }));
+    assert_eq!(check(&log, 1, 0, 13, 2), Ok(SequenceCheck::Duplicate { base_offset: Offset(3), timestamp: NOW }));
     assert_eq!(check(&log, 1, 0, 13, 1), out_of_order(15, 13), "same base sequence but a different record count");
     assert_eq!(check(&log, 1, 1, 15, 1), out_of_order(0, 15), "a new epoch must start at sequence 0");
     assert_eq!(check(&log, 1, 1, 0, 1), Ok(SequenceCheck::New));
@@ -50,7 +51,10 @@ fn last_five_batches_are_cached() {
     }
     assert_eq!(check(&log, 1, 0, 0, 1), out_of_order(6, 0), "the oldest of six batches should be evicted");
     for i in 1..6 {
-        assert_eq!(check(&log, 1, 0, i, 1), Ok(SequenceCheck::Duplicate { base_offset: i64::from(i), timestamp: NOW }));
+        assert_eq!(
+            check(&log, 1, 0, i, 1),
+            Ok(SequenceCheck::Duplicate { base_offset: Offset(i64::from(i)), timestamp: NOW })
+        );
     }
 }
 
@@ -60,7 +64,7 @@ fn sequence_numbers_wrap_around() {
     append(&mut log, 1, 0, i32::MAX - 1, 1);
     assert_eq!(check(&log, 1, 0, i32::MAX, 3), Ok(SequenceCheck::New));
     append(&mut log, 1, 0, i32::MAX, 3);
-    assert_eq!(check(&log, 1, 0, i32::MAX, 3), Ok(SequenceCheck::Duplicate { base_offset: 1, timestamp: NOW }));
+    assert_eq!(check(&log, 1, 0, i32::MAX, 3), Ok(SequenceCheck::Duplicate { base_offset: Offset(1), timestamp: NOW }));
     assert_eq!(check(&log, 1, 0, 2, 1), Ok(SequenceCheck::New), "sequence 2³¹−1 should wrap to 0");
     assert_eq!(check(&log, 1, 0, 3, 1), out_of_order(2, 3));
     append(&mut log, 1, 0, 2, 1);
@@ -91,7 +95,7 @@ fn producer_expiration_ignores_record_timestamps() {
 
 fn check_expiration_after_restart(timestamp: i64) {
     let make_batch = |base, sequence, len| {
-        let mut builder = BatchBuilder::new().base_offset(base).leader_epoch(0).producer(1, 0, sequence);
+        let mut builder = BatchBuilder::new().base_offset(base).leader_epoch(LeaderEpoch(0)).producer(1, 0, sequence);
         builder.push(timestamp, None, Some(&vec![b'v'; len]), &[]);
         builder.build().expect("build the batch")
     };
@@ -105,23 +109,26 @@ fn check_expiration_after_restart(timestamp: i64) {
         let disk = disk();
         let options = LogOptions { producer_id_expiration_ms: 1000, segment_bytes: 1 << 20, ..options() };
         let (mut log, _) = open(&disk, &options, with_recovery_point(0), LastShutdown::Clean);
-        (0..3).for_each(|n| append_bytes(&mut log, &make_batch(i64::from(n), n, len)));
+        (0..3).for_each(|n| append_bytes(&mut log, &make_batch(Offset(i64::from(n)), n, len)));
         match last_shutdown {
             LastShutdown::Clean => log.close().expect("close the log"),
             LastShutdown::Unclean => sync(&mut log),
         }
         drop(log);
         let (log, _) = open(&disk, &options, with_recovery_point(0), last_shutdown);
-        let result = log.producers().check(&header_of(&make_batch(0, 2, len)), NOW + 999);
+        let result = log.producers().check(&header_of(&make_batch(Offset(0), 2, len)), NOW + 999);
         assert!(
-            matches!(result, Ok(SequenceCheck::Duplicate { base_offset: 2, .. })),
+            matches!(result, Ok(SequenceCheck::Duplicate { base_offset: Offset(2), .. })),
             "{len}, {last_shutdown:?}: {result:?}"
         );
-        assert_eq!(log.producers().check(&header_of(&make_batch(0, 2, len)), NOW + 1000), Ok(SequenceCheck::New));
+        assert_eq!(
+            log.producers().check(&header_of(&make_batch(Offset(0), 2, len)), NOW + 1000),
+            Ok(SequenceCheck::New)
+        );
     }
 }
 
-type Model = BTreeMap<i64, (i16, Vec<(i32, i32, i64)>)>;
+type Model = BTreeMap<i64, (i16, Vec<(i32, i32, Offset)>)>;
 
 /// Returns the expected result according to the model, which keeps all batches of each producer's latest epoch.
 fn model_check(model: &Model, producer: i64, epoch: i16, sequence: i32, records: i32) -> Result<SequenceCheck, ()> {
@@ -151,7 +158,7 @@ fn producer_state_matches_model_across_restarts() {
         let mut model = Model::new();
         for _ in 0..150 {
             let (producer, records) = (rng.below(3) as i64, 1 + rng.below(3) as i32);
-            let (latest, batches) = model.entry(producer).or_insert((0, vec![(i32::MAX - 4, 1, -1)]));
+            let (latest, batches) = model.entry(producer).or_insert((0, vec![(i32::MAX - 4, 1, Offset::UNKNOWN)]));
             let epoch = *latest + [-1, 0, 0, 0, 0, 0, 0, 1][rng.below(8) as usize];
             let (first, count, _) = batches[batches.len() - 1 - rng.below(7).min(batches.len() as u64 - 1) as usize];
             let (sequence, records) = match rng.below(4) {
@@ -193,7 +200,7 @@ fn producer_state_matches_model_across_restarts() {
                     log = open(&disk, &options, with_recovery_point(log.log_end_offset()), LastShutdown::Clean).0;
                 }
                 1 => {
-                    let recovery_point = rng.below(log.log_end_offset() as u64 + 1) as i64;
+                    let recovery_point = rng.below(log.log_end_offset().0 as u64 + 1) as i64;
                     log = open(&disk, &options, with_recovery_point(recovery_point), LastShutdown::Unclean).0;
                 }
                 2 => {
@@ -243,7 +250,7 @@ fn snapshot_below_the_first_segment_does_not_reject_the_next_sequence_number() {
     sync(&mut log);
     append(&mut log, 1, 0, 1, 1);
     sync(&mut log);
-    log.advance_log_start(2);
+    log.advance_log_start(Offset(2));
     assert_eq!(log.delete_below_start(NOW).unwrap().removed_segments, 1);
     disk.crash(CrashMode::KeepAll);
     let (log, _) = open(&disk, &options(), with_recovery_point(0), LastShutdown::Unclean);
@@ -257,7 +264,7 @@ fn log_that_ends_below_its_start_offset_does_not_reject_the_next_sequence_number
     let mut log = open_clean(&disk);
     append(&mut log, 1, 0, 0, 1);
     log.close().unwrap();
-    let checkpointed = CheckpointedOffsets { log_start_offset: 2, recovery_point: 1 };
+    let checkpointed = CheckpointedOffsets { log_start_offset: Offset(2), recovery_point: Offset(1) };
     let (log, _) = open(&disk, &options(), checkpointed, LastShutdown::Clean);
     assert_eq!(check(&log, 1, 0, 2, 1), Ok(SequenceCheck::New));
 }

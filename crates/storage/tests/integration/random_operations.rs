@@ -5,6 +5,7 @@
 
 use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::batch::Compression;
+use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::{CheckpointedOffsets, LastShutdown, Log, LogOptions, SequenceCheck};
 
 use crate::common::*;
@@ -18,15 +19,15 @@ struct Replica {
     log: Log,
     /// The offsets in the data directory's checkpoint files.
     checkpointed: CheckpointedOffsets,
-    epoch: i32,
+    epoch: LeaderEpoch,
     /// The batches that the log must contain.
     batches: Vec<Vec<u8>>,
-    log_start: i64,
+    log_start: Offset,
     /// A lower bound on the expected log end offset. A large offset gap rolls a new segment. If a crash loses that
     /// segment's first batch but keeps the empty file, the log ends at the segment's base offset, which is stored here.
-    min_end: i64,
+    min_end: Offset,
     /// The offset at or above which a crash may lose records.
-    synced: i64,
+    synced: Offset,
     sequence: i32,
 }
 
@@ -35,7 +36,7 @@ impl Replica {
         let mut rng = Rng(seed);
         let disk = disk();
         let options = LogOptions { segment_bytes: 400 + rng.below(2000) as u32, ..options() };
-        let checkpointed = CheckpointedOffsets { log_start_offset: 0, recovery_point: 0 };
+        let checkpointed = CheckpointedOffsets { log_start_offset: Offset(0), recovery_point: Offset(0) };
         let (log, _) = open(&disk, &options, checkpointed, LastShutdown::Clean);
         Replica {
             rng,
@@ -43,11 +44,11 @@ impl Replica {
             options,
             log,
             checkpointed,
-            epoch: 0,
+            epoch: LeaderEpoch(0),
             batches: Vec::new(),
-            log_start: 0,
-            min_end: 0,
-            synced: 0,
+            log_start: Offset(0),
+            min_end: Offset(0),
+            synced: Offset(0),
             sequence: 0,
         }
     }
@@ -58,7 +59,7 @@ impl Replica {
             10..20 => self.append_as_follower(),
             20..26 => self.sync(),
             26 | 27 => self.checkpointed.recovery_point = self.log.synced_offset(),
-            28..31 => self.epoch += 1 + self.rng.below(2) as i32,
+            28..31 => self.epoch = self.epoch.saturating_add(1 + self.rng.below(2) as i32),
             31..34 => self.truncate(),
             34 => self.reset(),
             35 => {
@@ -74,7 +75,7 @@ impl Replica {
     }
 
     /// Builds the next batch, starting `gap` offsets after `end`.
-    fn next_batch(&mut self, end: i64, gap: i64) -> Vec<u8> {
+    fn next_batch(&mut self, end: Offset, gap: i64) -> Vec<u8> {
         let mut batch = match self.rng.below(2) {
             0 => batch(end + gap, Compression::None, &[NOW, NOW + 1], self.rng.below(100) as usize).to_vec(),
             _ => {
@@ -110,7 +111,7 @@ impl Replica {
         self.synced = self.log.log_end_offset();
     }
 
-    fn end(&self) -> i64 {
+    fn end(&self) -> Offset {
         self.batches.last().map_or(self.log_start, |batch| header_of(batch).next_offset()).max(self.min_end)
     }
 
@@ -130,7 +131,7 @@ impl Replica {
         if to >= self.end() {
             return;
         }
-        self.min_end = 0;
+        self.min_end = Offset(0);
         self.log.truncate_to(to).expect("truncate the log");
         self.batches.retain(|batch| header_of(batch).last_offset() < to);
         assert_eq!(end, self.end(), "truncating to {to}");
@@ -139,13 +140,13 @@ impl Replica {
 
     fn reset(&mut self) {
         if self.log.has_files() {
-            self.log_start = self.rng.below(self.end() as u64 * 2 + 1) as i64;
+            self.log_start = Offset(self.rng.below(self.end().0 as u64 * 2 + 1) as i64);
             let CheckpointedOffsets { log_start_offset, recovery_point } = &mut self.checkpointed;
             *log_start_offset = self.log_start.min(*log_start_offset);
             *recovery_point = self.log_start.min(*recovery_point);
             self.log.truncate_fully_and_start_at(self.log_start, NOW).expect("reset the log");
             self.batches.clear();
-            self.min_end = 0;
+            self.min_end = Offset(0);
             self.on_truncated();
         }
     }
@@ -153,7 +154,7 @@ impl Replica {
     fn on_truncated(&mut self) {
         self.synced = self.end();
         // Records appended after a truncation come from a new leader, so the leader epoch increases.
-        self.epoch += 1;
+        self.epoch = self.epoch.next();
         assert_eq!(self.log.synced_offset(), self.synced);
     }
 
@@ -199,7 +200,7 @@ impl Replica {
         );
         assert_eq!((self.log.log_start_offset(), self.log.log_end_offset()), (self.log_start, self.end()));
         let headers: Vec<_> = self.batches.iter().map(|batch| header_of(batch)).collect();
-        let mut epochs: Vec<(i32, i64)> = Vec::new();
+        let mut epochs: Vec<(LeaderEpoch, Offset)> = Vec::new();
         for header in &headers {
             if epochs.last().is_none_or(|(last, _)| *last < header.partition_leader_epoch) {
                 epochs.push((header.partition_leader_epoch, header.base_offset));

@@ -2,6 +2,7 @@
 
 use chronik_env::fs::Disk;
 use chronik_env::sim_disk::{CrashMode, SimDisk};
+use chronik_protocol::types::Offset;
 use chronik_storage::{
     CheckpointedOffsets, CorruptRange, LastShutdown, Log, LogOptions, OpenError, ReadError, RecoveryReport,
     SequenceCheck,
@@ -44,9 +45,9 @@ fn flip(disk: &SimDisk, name: &str, position: u64) {
 /// Asserts that reading any offset in the corrupt `range` fails with an error that names the file and byte position of
 /// the corruption, and that all other offsets are readable.
 fn assert_only_corrupt(log: &Log, batches: &[Vec<u8>], range: &CorruptRange) {
-    assert_eq!(read_range(log, log.log_start_offset(), range.from_offset), batches[..range.from_offset as usize]);
-    assert_eq!(read_range(log, range.to_offset, log.log_end_offset()), batches[range.to_offset as usize..]);
-    for offset in range.from_offset..range.to_offset {
+    assert_eq!(read_range(log, log.log_start_offset(), range.from_offset), batches[..range.from_offset.0 as usize]);
+    assert_eq!(read_range(log, range.to_offset, log.log_end_offset()), batches[range.to_offset.0 as usize..]);
+    for offset in range.from_offset.until(range.to_offset) {
         match log.reader().read(offset, 1 << 20, true, log.log_end_offset()) {
             Err(ReadError::Corrupt { file, position }) => {
                 assert_eq!((file, position), (dir().join(range.file_name()), range.from_position));
@@ -56,21 +57,21 @@ fn assert_only_corrupt(log: &Log, batches: &[Vec<u8>], range: &CorruptRange) {
     }
     let before =
         log.reader().read(range.from_offset - 1, 1 << 20, true, log.log_end_offset()).expect("read from the log");
-    assert_eq!(split(&before), batches[range.from_offset as usize - 1..range.from_offset as usize]);
+    assert_eq!(split(&before), batches[range.from_offset.0 as usize - 1..range.from_offset.0 as usize]);
 }
 
 #[test]
 fn no_files_are_created_before_first_append() {
     let disk = disk();
-    let checkpointed = CheckpointedOffsets { log_start_offset: 42, recovery_point: 0 };
+    let checkpointed = CheckpointedOffsets { log_start_offset: Offset(42), recovery_point: Offset(0) };
     let (mut log, _) = open(&disk, &options(), checkpointed, LastShutdown::Unclean);
-    assert_eq!((log.log_start_offset(), log.log_end_offset(), log.has_files()), (42, 42, false));
+    assert_eq!((log.log_start_offset(), log.log_end_offset(), log.has_files()), (Offset(42), Offset(42), false));
     log.snapshot_producers();
-    log.advance_log_start(50);
+    log.advance_log_start(Offset(50));
     assert!(log.sync_ticket().is_none());
     log.trim_memory(NOW).expect("trim memory");
-    log.apply_retention(NOW, 42).expect("apply retention");
-    log.truncate_to(42).expect("truncate the log");
+    log.apply_retention(NOW, Offset(42)).expect("apply retention");
+    log.truncate_to(Offset(42)).expect("truncate the log");
     log.close().expect("close the log");
     assert!(!disk.exists(&dir()).expect("check whether the path exists"));
 
@@ -82,7 +83,7 @@ fn no_files_are_created_before_first_append() {
     let (log, _) = open(&disk, &options(), checkpointed, LastShutdown::Unclean);
     assert_eq!(
         (log.log_start_offset(), log.log_end_offset()),
-        (42, 43),
+        (Offset(42), Offset(43)),
         "a flush should make the new directory entries durable"
     );
 }
@@ -91,11 +92,11 @@ fn no_files_are_created_before_first_append() {
 fn log_with_all_records_deleted_is_not_scanned() {
     let disk = disk();
     let (mut log, _) = write_log(&disk, 100);
-    log.advance_log_start(100);
+    log.advance_log_start(Offset(100));
     log.close().expect("close the log");
-    let checkpointed = CheckpointedOffsets { log_start_offset: 100, recovery_point: 100 };
+    let checkpointed = CheckpointedOffsets { log_start_offset: Offset(100), recovery_point: Offset(100) };
     let (log, recovery) = open(&disk, &options(), checkpointed, LastShutdown::Clean);
-    assert_eq!((log.log_start_offset(), log.log_end_offset(), recovery.scanned_bytes), (100, 100, 0));
+    assert_eq!((log.log_start_offset(), log.log_end_offset(), recovery.scanned_bytes), (Offset(100), Offset(100), 0));
 }
 
 #[test]
@@ -105,7 +106,7 @@ fn clean_open_scans_and_writes_nothing() {
     log.close().expect("close the log");
     disk.record();
     let (mut reopened, recovery) = open(&disk, &options(), with_recovery_point(100), LastShutdown::Clean);
-    assert_eq!((reopened.log_end_offset(), recovery.scanned_bytes), (100, 0));
+    assert_eq!((reopened.log_end_offset(), recovery.scanned_bytes), (Offset(100), 0));
     assert_eq!(read_all(&reopened), batches);
     reopened.close().expect("close the log");
     assert_eq!(disk.history().ops(), [], "opening and closing an unchanged log should write nothing");
@@ -121,9 +122,9 @@ fn small_log_restores_producers_without_snapshot() {
     log.close().expect("close the log");
     assert_eq!(disk.history().ops(), []);
     let (log, recovery) = open(&disk, &options(), with_recovery_point(2), LastShutdown::Clean);
-    assert_eq!((log.log_end_offset(), recovery), (2, RecoveryReport::default()));
+    assert_eq!((log.log_end_offset(), recovery), (Offset(2), RecoveryReport::default()));
     let retry = header_of(&idempotent_batch(2, 7, 3, 5, 2));
-    assert!(matches!(log.producers().check(&retry, NOW), Ok(SequenceCheck::Duplicate { base_offset: 0, .. })));
+    assert!(matches!(log.producers().check(&retry, NOW), Ok(SequenceCheck::Duplicate { base_offset: Offset(0), .. })));
 }
 
 #[test]
@@ -149,7 +150,7 @@ fn torn_tail_is_truncated() {
     let (name, position, len) = position_of(&disk, 29);
     disk.corrupt(&dir().join(&name), |bytes| bytes.truncate((position + len - 1) as usize)).expect("modify the file");
     let (mut log, recovery) = open(&disk, &options(), with_recovery_point(5), LastShutdown::Unclean);
-    assert_eq!((recovery.truncated_at, recovery.truncated_bytes), (Some(29), len - 1));
+    assert_eq!((recovery.truncated_at, recovery.truncated_bytes), (Some(Offset(29)), len - 1));
     assert_eq!((recovery.saved_files.len(), recovery.corrupt_ranges.len()), (0, 0));
     assert_eq!(read_all(&log), batches[..29]);
     append_some(&mut log, 1, 130);
@@ -172,7 +173,7 @@ fn valid_batches_after_torn_batch_are_saved() {
         disk.remove_file(&dir().join(name)).expect("delete the file");
     }
     let (log, recovery) = open(&disk, &options(), with_recovery_point(10), LastShutdown::Unclean);
-    assert_eq!((recovery.truncated_at, recovery.corrupt_ranges.len()), (Some(12), 0));
+    assert_eq!((recovery.truncated_at, recovery.corrupt_ranges.len()), (Some(Offset(12)), 0));
     assert_eq!(recovery.truncated_bytes as usize, tail.len() + later_contents.iter().map(Vec::len).sum::<usize>());
     assert_eq!(read_all(&log), batches[..12]);
     assert_eq!(contents(&disk, &format!("{name}.cut-12")), tail);
@@ -188,7 +189,7 @@ fn valid_batches_after_torn_batch_are_saved() {
     disk.crash(CrashMode::KeepNone);
     assert_eq!(contents(&disk, &format!("{name}.cut-12")), tail, "the saved tail should be durable");
     let (log, second_recovery) = open(&disk, &options(), with_recovery_point(10), LastShutdown::Unclean);
-    assert_eq!((second_recovery.truncated_at, log.log_end_offset()), (None, 12));
+    assert_eq!((second_recovery.truncated_at, log.log_end_offset()), (None, Offset(12)));
 }
 
 fn range_for_batch(name: &str, position: u64, len: u64, offset: i64) -> CorruptRange {
@@ -196,8 +197,8 @@ fn range_for_batch(name: &str, position: u64, len: u64, offset: i64) -> CorruptR
         segment: name[..20].parse().expect("parse the base offset from the file name"),
         from_position: position,
         to_position: position + len,
-        from_offset: offset,
-        to_offset: offset + 1,
+        from_offset: Offset(offset),
+        to_offset: Offset(offset + 1),
     }
 }
 
@@ -220,7 +221,7 @@ fn invalid_batch_below_durable_offset_is_corruption() {
             (&[range][..], 1),
             "batch {at}, byte {part}"
         );
-        assert_eq!((log.log_end_offset(), recovery.truncated_at), (30, None));
+        assert_eq!((log.log_end_offset(), recovery.truncated_at), (Offset(30), None));
         assert_only_corrupt(&log, &batches, &range);
         append_some(&mut log, 5, 130);
         sync(&mut log);
@@ -262,8 +263,8 @@ fn missing_durable_bytes_are_reported_as_corrupt() {
     for last_shutdown in [LastShutdown::Clean, LastShutdown::Unclean, LastShutdown::Unclean] {
         let (mut log, recovery) = open(&disk, &options(), with_recovery_point(30), last_shutdown);
         let range = recovery.corrupt_ranges[0];
-        assert_eq!((range.from_offset, range.to_offset, recovery.corrupt_ranges.len()), (27, 30, 1));
-        assert_eq!(log.log_end_offset().max(30), log.log_end_offset(), "offsets should not be reused");
+        assert_eq!((range.from_offset, range.to_offset, recovery.corrupt_ranges.len()), (Offset(27), Offset(30), 1));
+        assert_eq!(log.log_end_offset().max(Offset(30)), log.log_end_offset(), "offsets should not be reused");
         assert_only_corrupt(&log, &[&batches[..], &read_range(&log, 30, log.log_end_offset())[..]].concat(), &range);
         append_some(&mut log, 1, 130);
         sync(&mut log);
@@ -282,11 +283,11 @@ fn corrupt_range_is_skipped_and_deleted_with_its_segment() {
     let range = recovery.corrupt_ranges[0];
     assert_eq!((range.from_position, range.to_position), (position, position + len));
     assert_only_corrupt(&log, &batches, &range);
-    let found = log.reader().offset_for_timestamp(NOW + 25, 100).expect("look up the timestamp");
-    assert_eq!(found.map(|found| found.offset), Some(26));
+    let found = log.reader().offset_for_timestamp(NOW + 25, Offset(100)).expect("look up the timestamp");
+    assert_eq!(found.map(|found| found.offset), Some(Offset(26)));
     assert!(names(&disk).contains(&"damaged-ranges".to_owned()));
-    log.advance_log_start(60);
-    log.apply_retention(NOW, 100).expect("apply retention");
+    log.advance_log_start(Offset(60));
+    log.apply_retention(NOW, Offset(100)).expect("apply retention");
     assert_eq!(*log.corrupt_ranges(), []);
     assert!(!names(&disk).contains(&"damaged-ranges".to_owned()));
     assert_eq!(read_all(&log), batches[60..]);
@@ -352,7 +353,9 @@ fn fsync_failure_permanently_fails_log() {
     log.mark_failed();
     let next = batch(log.log_end_offset(), chronik_protocol::batch::Compression::None, &[NOW], 5);
     assert!(log.append(&header_of(&next), &next[61..], NOW).is_err());
-    assert!(log.close().is_err() && log.truncate_to(0).is_err() && log.apply_retention(NOW, 3).is_err());
+    assert!(
+        log.close().is_err() && log.truncate_to(Offset(0)).is_err() && log.apply_retention(NOW, Offset(3)).is_err()
+    );
     assert_eq!(log.synced_offset(), 3);
     assert_eq!(read_range(&log, 0, 3), batches, "a failed log should remain readable");
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use chronik_env::fs::{Disk, OpenMode};
 use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, PAGE, SimDisk};
 use chronik_protocol::batch::{BatchHeader, Compression, HEADER_LEN};
+use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::{CORRUPT_RANGES_FILE, CorruptRange, LastShutdown, Log, LogOptions, ReadError};
 
 use crate::common::*;
@@ -25,7 +26,7 @@ fn copy(disk: &SimDisk) -> SimDisk {
 fn first_corrupt_range(log: &Log) -> Option<CorruptRange> {
     let (reader, mut next) = (log.reader(), log.log_start_offset());
     while next < log.log_end_offset() {
-        match reader.read(next, 1500, true, i64::MAX) {
+        match reader.read(next, 1500, true, Offset::MAX) {
             Ok(read) => next = header_of(split(&read).last().expect("read should return a batch")).next_offset(),
             Err(ReadError::Corrupt { .. }) => return log.corrupt_ranges().first().copied(),
             Err(e) => panic!("{e}"),
@@ -62,7 +63,11 @@ fn flipped_bit_is_never_served_and_is_repaired() {
             flip(&disk, &name, 3 * size + byte);
             let (mut log, _) = open(&disk, &options(), with_recovery_point(60), LastShutdown::Clean);
             let range = first_corrupt_range(&log).expect("corruption should be detected");
-            assert_eq!((range.from_offset, range.to_offset), (first as i64 + 3, first as i64 + 4), "{name} {byte}");
+            assert_eq!(
+                (range.from_offset, range.to_offset),
+                (Offset(first as i64 + 3), Offset(first as i64 + 4)),
+                "{name} {byte}"
+            );
             assert!(
                 !log.repair(&range, &batches[first + 4], NOW).expect("repair should not return an error"),
                 "a batch with different offsets should be rejected"
@@ -111,12 +116,12 @@ fn incremental_repair_restores_records_and_producer_state() {
     let (mut log, recovery) = open(&disk, &options(), with_recovery_point(8), LastShutdown::Unclean);
     assert_eq!(recovery.corrupt_ranges.len(), 1, "{recovery:?}");
     let range = recovery.corrupt_ranges[0];
-    assert_eq!((range.from_offset, range.to_offset), (3, 5));
+    assert_eq!((range.from_offset, range.to_offset), (Offset(3), Offset(5)));
     assert_eq!(log.producers().len(), 0);
 
     assert!(log.repair(&range, &batches[3], NOW).expect("repair should not return an error"));
     let rest = log.corrupt_ranges()[0];
-    assert_eq!((rest.from_offset, rest.to_offset), (4, 5));
+    assert_eq!((rest.from_offset, rest.to_offset), (Offset(4), Offset(5)));
     assert!(
         !log.repair(&range, &batches[3], NOW).expect("repair should not return an error"),
         "a range that was already repaired should be rejected"
@@ -135,22 +140,22 @@ fn zero_copy_requires_crc_check_after_restart() {
     for base in 0..20 {
         append_bytes(&mut log, &batch(base, Compression::None, &[NOW], 10_000));
     }
-    assert!(log.reader().slice(0, 100_000, i64::MAX).is_some());
+    assert!(log.reader().slice(Offset(0), 100_000, Offset::MAX).is_some());
     log.close().expect("close the log");
 
     flip(&disk, "00000000000000000000.log", 5_000);
     let (mut log, _) = open(&disk, &options, with_recovery_point(20), LastShutdown::Clean);
     (20..40).for_each(|base| append_bytes(&mut log, &batch(base, Compression::None, &[NOW], 10_000)));
     assert!(
-        log.reader().slice(20, 100_000, i64::MAX).is_some(),
+        log.reader().slice(Offset(20), 100_000, Offset::MAX).is_some(),
         "batches written by this process should need no CRC check"
     );
-    assert!(log.reader().slice(0, 100_000, i64::MAX).is_none());
-    assert!(matches!(log.reader().read(0, 100_000, true, i64::MAX), Err(ReadError::Corrupt { .. })));
+    assert!(log.reader().slice(Offset(0), 100_000, Offset::MAX).is_none());
+    assert!(matches!(log.reader().read(Offset(0), 100_000, true, Offset::MAX), Err(ReadError::Corrupt { .. })));
     flip(&disk, "00000000000000000000.log", 5_000);
     let (log, _) = open(&disk, &options, with_recovery_point(20), LastShutdown::Unclean);
-    assert!(!log.reader().read(0, 200_000, true, i64::MAX).expect("read from the log").is_empty());
-    assert!(log.reader().slice(0, 100_000, i64::MAX).is_some());
+    assert!(!log.reader().read(Offset(0), 200_000, true, Offset::MAX).expect("read from the log").is_empty());
+    assert!(log.reader().slice(Offset(0), 100_000, Offset::MAX).is_some());
 }
 
 #[test]
@@ -169,13 +174,13 @@ fn lost_segment_files_are_detected() {
     };
     let (log, recovery) = lose(1);
     let [lost] = recovery.corrupt_ranges[..] else { panic!("{recovery:?}") };
-    assert_eq!((lost.from_offset, lost.to_offset), (offset(1), offset(2)));
-    assert!(matches!(log.reader().read(offset(1), 1500, true, i64::MAX), Err(ReadError::Corrupt { .. })));
+    assert_eq!((lost.from_offset, lost.to_offset), (Offset(offset(1)), Offset(offset(2))));
+    assert!(matches!(log.reader().read(Offset(offset(1)), 1500, true, Offset::MAX), Err(ReadError::Corrupt { .. })));
     let (log, recovery) = lose(0);
     assert!(recovery.lost_start);
     assert_eq!(log.log_start_offset(), offset(1));
     let (_, recovery) = lose(logs.len() - 1);
-    assert_eq!(recovery.corrupt_ranges.last().map(|range| range.to_offset), Some(batches.len() as i64));
+    assert_eq!(recovery.corrupt_ranges.last().map(|range| range.to_offset), Some(Offset(batches.len() as i64)));
 }
 
 /// Writes and closes a log with at least six segments, whose leader epoch changes within the third. Returns its disk,
@@ -186,7 +191,7 @@ fn write_long_log() -> (SimDisk, Vec<Vec<u8>>, Vec<String>) {
     append_some(&mut log, 55, 100);
     for epoch in [3, 4] {
         let bytes = batch(log.log_end_offset(), Compression::None, &[NOW], 100);
-        let header = BatchHeader { partition_leader_epoch: epoch, ..header_of(&bytes) };
+        let header = BatchHeader { partition_leader_epoch: LeaderEpoch(epoch), ..header_of(&bytes) };
         log.append(&header, &bytes[HEADER_LEN..], NOW).expect("append a batch");
     }
     append_some(&mut log, 83, 100);
@@ -207,7 +212,7 @@ fn delete_files(disk: &SimDisk, lost: &[String]) {
 fn repair_next(log: &mut Log, batches: &[Vec<u8>], max_batches: i64) -> bool {
     let Some(missing) = log.corrupt_ranges().first().copied() else { return false };
     let to = missing.to_offset.min(missing.from_offset + max_batches);
-    let replacement = batches[missing.from_offset as usize..to as usize].concat();
+    let replacement = batches[missing.from_offset.0 as usize..to.0 as usize].concat();
     assert!(log.repair(&missing, &replacement, NOW).expect("repair should not return an error"), "{missing:?}");
     true
 }
@@ -227,11 +232,13 @@ fn lost_middle_segments_are_restored_byte_for_byte() {
             delete_files(&disk, lost);
             let (mut log, recovery) = open(&disk, &options(), checkpointed, last_shutdown);
             assert_eq!((recovery.new_corrupt_ranges, recovery.truncated_at), (lost.len(), None));
-            assert_eq!((log.log_start_offset(), log.log_end_offset()), (0, end));
+            assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(0), Offset(end)));
             for offset in 0..end {
-                let is_lost =
-                    recovery.corrupt_ranges.iter().any(|range| (range.from_offset..range.to_offset).contains(&offset));
-                match log.reader().read(offset, 1, true, i64::MAX) {
+                let is_lost = recovery
+                    .corrupt_ranges
+                    .iter()
+                    .any(|range| (range.from_offset..range.to_offset).contains(&Offset(offset)));
+                match log.reader().read(Offset(offset), 1, true, Offset::MAX) {
                     Ok(read) => assert!(!is_lost && read == batches[offset as usize], "{offset}"),
                     Err(ReadError::Corrupt { .. }) => assert!(is_lost, "{offset}"),
                     Err(e) => panic!("{offset}: {e}"),
@@ -251,7 +258,7 @@ fn lost_middle_segments_are_restored_byte_for_byte() {
             assert_eq!(read_all(&log), batches);
             for offset in 0..end {
                 assert_eq!(
-                    log.reader().read(offset, 1, true, i64::MAX).expect("read from the log"),
+                    log.reader().read(Offset(offset), 1, true, Offset::MAX).expect("read from the log"),
                     batches[offset as usize]
                 );
             }
@@ -322,11 +329,11 @@ fn batches_with_gaps_cannot_restore_lost_segment() {
     delete_files(&disk, &names[1..2]);
     let (mut log, _) = open(&disk, &options(), with_recovery_point(batches.len() as i64), LastShutdown::Clean);
     let missing = log.corrupt_ranges()[0];
-    let first = missing.from_offset as usize;
+    let first = missing.from_offset.0 as usize;
     for replacement in [&batches[first + 1..first + 2], &[batches[first].clone(), batches[first + 2].clone()]] {
         assert!(!log.repair(&missing, &replacement.concat(), NOW).expect("repair should not return an error"));
     }
-    let overrunning = &batches[first..=missing.to_offset as usize];
+    let overrunning = &batches[first..=missing.to_offset.0 as usize];
     assert!(
         !log.repair(&missing, &overrunning.concat(), NOW).expect("repair should not return an error"),
         "a batch that belongs to the next segment should be rejected"
@@ -335,7 +342,7 @@ fn batches_with_gaps_cannot_restore_lost_segment() {
     // Records below the log start offset do not need to be restored.
     log.advance_log_start(missing.from_offset + 5);
     assert!(
-        log.repair(&missing, &batches[first + 5..missing.to_offset as usize].concat(), NOW)
+        log.repair(&missing, &batches[first + 5..missing.to_offset.0 as usize].concat(), NOW)
             .expect("repair should not return an error")
     );
     assert_eq!(read_all(&log), batches[first + 5..]);
@@ -353,21 +360,21 @@ fn repair_rejects_batch_from_different_leader_epoch() {
     let disk = disk();
     let mut log = open_clean(&disk);
     append_some(&mut log, 5, 100);
-    append_bytes(&mut log, &batch_in_epoch(1));
+    append_bytes(&mut log, &batch_in_epoch(LeaderEpoch(1)));
     append_some(&mut log, 3, 100);
     sync(&mut log);
-    let (original, epochs) = (read_all(&log)[5].clone(), log.end_offset_for_epoch(1));
+    let (original, epochs) = (read_all(&log)[5].clone(), log.end_offset_for_epoch(LeaderEpoch(1)));
     flip(&disk, "00000000000000000000.log", 5 * original.len() as u64 + 100);
     let range = first_corrupt_range(&log).expect("corruption should be detected");
-    assert_eq!((range.from_offset, range.to_offset), (5, 6));
+    assert_eq!((range.from_offset, range.to_offset), (Offset(5), Offset(6)));
     for epoch in [-1, 0, 2] {
         assert!(
-            !log.repair(&range, &batch_in_epoch(epoch), NOW).expect("repair should not return an error"),
+            !log.repair(&range, &batch_in_epoch(LeaderEpoch(epoch)), NOW).expect("repair should not return an error"),
             "epoch {epoch}"
         );
     }
     assert_eq!(*log.corrupt_ranges(), [range]);
-    assert_eq!(log.end_offset_for_epoch(1), epochs);
+    assert_eq!(log.end_offset_for_epoch(LeaderEpoch(1)), epochs);
     assert!(log.repair(&range, &original, NOW).expect("repair should not return an error"));
     assert_eq!(read_all(&log)[5], original);
 }
@@ -395,8 +402,8 @@ fn power_loss_during_retention_reports_no_lost_segments() {
     let (disk, _) = write_log();
     let (mut log, _) = open(&disk, &options(), with_recovery_point(60), LastShutdown::Clean);
     disk.record();
-    log.advance_log_start(50);
-    assert!(log.apply_retention(NOW, 60).expect("apply retention").removed_segments >= 2);
+    log.advance_log_start(Offset(50));
+    assert!(log.apply_retention(NOW, Offset(60)).expect("apply retention").removed_segments >= 2);
     sync(&mut log);
     let history = disk.history();
     let mut replay = history.replay();
@@ -423,12 +430,12 @@ fn bad_sector_is_detected_and_repaired() {
     let name = last_segment(&disk);
     disk.make_unreadable(&file(&name), 2).expect("inject a bad sector");
     assert!(
-        log.reader().read(0, 1_000_000, true, i64::MAX).is_ok(),
+        log.reader().read(Offset(0), 1_000_000, true, Offset::MAX).is_ok(),
         "batches before the bad sector should be readable"
     );
     let range = first_corrupt_range(&log).expect("the bad sector should be detected");
     assert!(range.from_position <= 2 * PAGE && range.to_position >= 3 * PAGE, "{range:?}");
-    let lost: Vec<u8> = batches[range.from_offset as usize..range.to_offset as usize].concat();
+    let lost: Vec<u8> = batches[range.from_offset.0 as usize..range.to_offset.0 as usize].concat();
     assert!(log.repair(&range, &lost, NOW).expect("repair should not return an error"));
     assert!(log.corrupt_ranges().is_empty() && read_all(&log) == batches);
 
@@ -441,7 +448,7 @@ fn bad_sector_is_detected_and_repaired() {
         failure: Failure::Eio,
     };
     disk.inject_fault(all_reads_fail);
-    assert!(matches!(log.reader().read(5, 1_500, true, i64::MAX), Err(ReadError::Io(_))));
+    assert!(matches!(log.reader().read(Offset(5), 1_500, true, Offset::MAX), Err(ReadError::Io(_))));
     disk.clear_faults();
     assert!(log.corrupt_ranges().is_empty() && read_all(&log) == batches);
 }

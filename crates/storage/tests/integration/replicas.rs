@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::batch::Compression;
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_replication::{
     Acks, Assignment, EpochEnd, FetchReply, Follower, FollowerAction, Leader, LeaderOffsets, LogState, Registration,
     ReplicaFetch, ReplicaFetchResult,
@@ -16,7 +17,7 @@ use chronik_storage::{CheckpointedOffsets, LastShutdown, Log, LogOptions};
 
 use crate::common::*;
 
-const REPLICAS: [i32; 3] = [0, 1, 2];
+const REPLICAS: [BrokerId; 3] = [BrokerId(0), BrokerId(1), BrokerId(2)];
 const STEPS: usize = 250;
 const MAX_LAG_MS: i64 = 500;
 
@@ -30,10 +31,10 @@ struct Broker {
     log: Log,
     role: Role,
     epoch: i64,
-    high_watermark: i64,
+    high_watermark: Offset,
     /// The offsets in the data directory's checkpoint files.
     checkpointed: CheckpointedOffsets,
-    checkpointed_high_watermark: i64,
+    checkpointed_high_watermark: Offset,
 }
 
 impl Broker {
@@ -65,7 +66,7 @@ impl Broker {
 
     /// Lowers the checkpointed recovery point and log start offset to at most `end`. The test calls this before it
     /// truncates the log or restarts it empty.
-    fn lower_checkpoints(&mut self, end: i64) {
+    fn lower_checkpoints(&mut self, end: Offset) {
         let CheckpointedOffsets { log_start_offset, recovery_point } = self.checkpointed;
         self.checkpointed = CheckpointedOffsets {
             log_start_offset: log_start_offset.min(end),
@@ -73,12 +74,12 @@ impl Broker {
         };
     }
 
-    fn reset(&mut self, at: i64) {
+    fn reset(&mut self, at: Offset) {
         self.lower_checkpoints(at);
         self.log.truncate_fully_and_start_at(at, NOW).expect("reset the log");
     }
 
-    fn advance_log_start(&mut self, to: i64) {
+    fn advance_log_start(&mut self, to: Offset) {
         self.log.advance_log_start(to);
         self.checkpointed.log_start_offset = self.log.log_start_offset();
         self.log.apply_retention(NOW, self.high_watermark).expect("apply retention");
@@ -94,7 +95,7 @@ fn state(log: &Log) -> LogState {
     }
 }
 
-fn epoch_end(log: &Log, epoch: i32) -> EpochEnd {
+fn epoch_end(log: &Log, epoch: LeaderEpoch) -> EpochEnd {
     let (epoch, end_offset) = log.end_offset_for_epoch(epoch);
     EpochEnd { epoch, end_offset }
 }
@@ -109,13 +110,13 @@ struct Cluster {
     now_ms: i64,
     brokers: Vec<Broker>,
     leader: usize,
-    leader_epoch: i32,
+    leader_epoch: LeaderEpoch,
     partition_epoch: i32,
-    isr: Vec<i32>,
+    isr: Vec<BrokerId>,
     /// Every batch that has been below a high watermark, keyed by base offset.
-    committed: BTreeMap<i64, Vec<u8>>,
+    committed: BTreeMap<Offset, Vec<u8>>,
     /// The highest log start offset that any leader has set with `DeleteRecords`.
-    deleted_to: i64,
+    deleted_to: Offset,
     counts: Counts,
 }
 
@@ -126,19 +127,27 @@ impl Cluster {
             let disk = disk();
             let checkpointed = CheckpointedOffsets::default();
             let log = Broker::open(&disk, checkpointed);
-            let role = Role::Follower(Follower::new(0, &state(&log), 0));
-            Broker { disk, log, role, epoch: 0, high_watermark: 0, checkpointed, checkpointed_high_watermark: 0 }
+            let role = Role::Follower(Follower::new(LeaderEpoch(0), &state(&log), Offset(0)));
+            Broker {
+                disk,
+                log,
+                role,
+                epoch: 0,
+                high_watermark: Offset(0),
+                checkpointed,
+                checkpointed_high_watermark: Offset(0),
+            }
         });
         let mut cluster = Cluster {
             rng: Rng(seed),
             now_ms: 0,
             brokers: brokers.into(),
             leader: 0,
-            leader_epoch: 0,
+            leader_epoch: LeaderEpoch(0),
             partition_epoch: 0,
-            isr: vec![0],
+            isr: vec![BrokerId(0)],
             committed: BTreeMap::new(),
-            deleted_to: 0,
+            deleted_to: Offset(0),
             counts: Counts::default(),
         };
         for offset in [2, 3, 9, 10, 30] {
@@ -162,7 +171,7 @@ impl Cluster {
             37 => self.brokers[id].checkpointed.recovery_point = self.brokers[id].log.synced_offset(),
             38 => self.crash(id),
             39 if self.rng.below(2) == 0 => self.delete_records(),
-            _ if self.isr.contains(&(id as i32)) => self.elect(id),
+            _ if self.isr.contains(&BrokerId(id as i32)) => self.elect(id),
             _ => {}
         }
         self.check();
@@ -191,7 +200,7 @@ impl Cluster {
         let follower = &self.brokers[id];
         let Role::Follower(follower_state) = &follower.role else { return };
         let Some(position) = follower_state.next_fetch(&follower.state()) else { return };
-        let fetch = ReplicaFetch { replica: id as i32, broker_epoch: follower.epoch, position };
+        let fetch = ReplicaFetch { replica: BrokerId(id as i32), broker_epoch: follower.epoch, position };
         let registered = Registration { broker_epoch: follower.epoch, is_active: true };
         let source = &mut self.brokers[self.leader];
         let Role::Leader(leader) = &mut source.role else { panic!("the elected broker should have the leader role") };
@@ -285,7 +294,7 @@ impl Cluster {
     /// Elects broker `id`, which must be in the ISR, as the leader.
     fn elect(&mut self, id: usize) {
         self.leader = id;
-        self.leader_epoch += 1;
+        self.leader_epoch = self.leader_epoch.next();
         self.partition_epoch += 1;
         for (at, broker) in self.brokers.iter_mut().enumerate() {
             let (log, high_watermark) = (broker.state(), broker.high_watermark);
@@ -298,7 +307,7 @@ impl Cluster {
                     replication_factor: REPLICAS.len(),
                     isr: &self.isr,
                 };
-                Role::Leader(Leader::new(id as i32, &assignment, &log, high_watermark, 2, self.now_ms))
+                Role::Leader(Leader::new(BrokerId(id as i32), &assignment, &log, high_watermark, 2, self.now_ms))
             } else {
                 Role::Follower(Follower::new(self.leader_epoch, &log, high_watermark))
             };
@@ -321,7 +330,7 @@ impl Cluster {
         }
         let next = self.isr[self.rng.below(self.isr.len() as u64) as usize];
         match self.leader == id {
-            true => self.elect(next as usize),
+            true => self.elect(next.0 as usize),
             false => self.publish_isr(),
         }
     }
@@ -339,9 +348,9 @@ impl Cluster {
                 );
             }
         }
-        let end = self.committed.last_key_value().map_or(0, |(_, batch)| header_of(batch).next_offset());
+        let end = self.committed.last_key_value().map_or(Offset(0), |(_, batch)| header_of(batch).next_offset());
         for &member in &self.isr {
-            let log = &self.brokers[member as usize].log;
+            let log = &self.brokers[member.0 as usize].log;
             assert!(log.synced_offset() >= end, "in-sync broker {member} has not flushed all committed records");
             let start = log.log_start_offset();
             assert!(

@@ -8,6 +8,7 @@ use chronik_env::block::BlockPool;
 use chronik_env::fs::{Disk, OpenMode, read_exact_at};
 use chronik_env::sim_disk::{DiskCall, Failure, FaultRule, Op, SimDisk};
 use chronik_protocol::batch::{BatchHeader, Compression, HEADER_LEN};
+use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::{AppendError, ChangeError, FileCache, LastShutdown, Log, LogOptions, ReadError, RetentionResult};
 
 use crate::common::*;
@@ -40,7 +41,7 @@ fn segment_rolls_at_segment_bytes() {
     append_at(&mut log, NOW);
     assert_eq!(
         (log.log_end_offset(), log.size_bytes()),
-        (8, 8 * u64::from(one)),
+        (Offset(8), 8 * u64::from(one)),
         "the log should accept appends after a rejected batch"
     );
 }
@@ -57,18 +58,18 @@ fn zero_copy_slice_matches_regular_read() {
     let (reader, end, mut slices) = (log.reader(), log.log_end_offset(), 0);
     for _ in 0..2_000 {
         let (from, max_bytes) = (rng.below(300) as i64, rng.below(1_000_000) as usize);
-        let before = (from + rng.below(60) as i64).min(end);
-        let Some(slice) = reader.slice(from, max_bytes, before) else { continue };
+        let before = (from + rng.below(60) as i64).min(end.0);
+        let Some(slice) = reader.slice(Offset(from), max_bytes, Offset(before)) else { continue };
         let mut bytes = vec![0; slice.bytes.len];
         read_exact_at(&*slice.bytes.file, &mut bytes, slice.bytes.offset).expect("read the file");
-        assert!(reader.read(from, max_bytes, false, before).expect("read from the log") == bytes);
+        assert!(reader.read(Offset(from), max_bytes, false, Offset(before)).expect("read from the log") == bytes);
         let last = split(&bytes).pop().expect("slice should contain a batch");
         assert_eq!(slice.next_offset, header_of(&last).next_offset());
         slices += 1;
     }
     assert!(slices > 500, "{slices}");
     disk.corrupt(&dir().join(&log_names(&disk)[0]), |bytes| bytes[16] = 7).expect("modify the file");
-    assert!(reader.slice(0, 1_000_000, end).is_none(), "a corrupt header should force a regular read");
+    assert!(reader.slice(Offset(0), 1_000_000, end).is_none(), "a corrupt header should force a regular read");
 }
 
 #[test]
@@ -85,7 +86,7 @@ fn small_read_does_not_pin_large_buffer() {
     // Three reads are tested: one that stops because the next batch exceeds `max_bytes`, one of the log's last batch,
     // and one whose first batch alone exceeds `max_bytes`.
     let kept = [(0, 600_000), (2, 600_000), (0, 1)].map(|(from, max_bytes)| {
-        let read = || reader.read(from, max_bytes, true, end).expect("read from the log");
+        let read = || reader.read(Offset(from), max_bytes, true, end).expect("read from the log");
         drop(read());
         let free = pool.free_bytes();
         let kept = read();
@@ -193,7 +194,7 @@ fn retention_runs_concurrently_with_flush() {
             std::thread::yield_now();
         }
         // Retention deletes every segment, so it must roll and flush a new one.
-        let retention = threads.spawn(|| log.apply_retention(NOW + 2 * DAY_MS, 1));
+        let retention = threads.spawn(|| log.apply_retention(NOW + 2 * DAY_MS, Offset(1)));
         while !retention.is_finished() && !names(&disk).iter().any(|name| name.starts_with("00000000000000000001.log"))
         {
             std::thread::yield_now();
@@ -211,7 +212,7 @@ fn retention_deletes_limited_segments_per_call() {
     (0..40).for_each(|_| append_at(&mut log, NOW));
     let mut removed = Vec::new();
     while removed.last() != Some(&0) {
-        removed.push(log.apply_retention(NOW + 2 * DAY_MS, 40).expect("apply retention").removed_segments);
+        removed.push(log.apply_retention(NOW + 2 * DAY_MS, Offset(40)).expect("apply retention").removed_segments);
     }
     assert_eq!(removed, [16, 16, 8, 0]);
     assert_eq!(base_offsets(&disk), [40]);
@@ -227,23 +228,23 @@ fn time_retention_uses_max_timestamp() {
     }
     assert_eq!(base_offsets(&disk), [0, 2, 4]);
     assert_eq!(
-        log.apply_retention(NOW + DAY_MS + 10, 6).expect("apply retention").removed_segments,
+        log.apply_retention(NOW + DAY_MS + 10, Offset(6)).expect("apply retention").removed_segments,
         0,
         "a segment exactly retention.ms old should be kept"
     );
-    let retained = log.apply_retention(NOW + DAY_MS + 400, 6).expect("apply retention");
-    assert_eq!(retained, RetentionResult { log_start_offset: 2, removed_bytes: 2 * 170, removed_segments: 1 });
+    let retained = log.apply_retention(NOW + DAY_MS + 400, Offset(6)).expect("apply retention");
+    assert_eq!(retained, RetentionResult { log_start_offset: Offset(2), removed_bytes: 2 * 170, removed_segments: 1 });
     assert_eq!(
-        log.apply_retention(NOW + 2 * DAY_MS, 3).expect("apply retention").removed_segments,
+        log.apply_retention(NOW + 2 * DAY_MS, Offset(3)).expect("apply retention").removed_segments,
         0,
         "a segment that extends past the high watermark should be kept"
     );
     assert_eq!(base_offsets(&disk), [2, 4]);
-    let retained = log.apply_retention(NOW + 2 * DAY_MS, 6).expect("apply retention");
-    assert_eq!((retained.log_start_offset, retained.removed_segments), (6, 2));
+    let retained = log.apply_retention(NOW + 2 * DAY_MS, Offset(6)).expect("apply retention");
+    assert_eq!((retained.log_start_offset, retained.removed_segments), (Offset(6), 2));
     assert_eq!(base_offsets(&disk), [6], "an empty segment should preserve the log end offset");
     let (mut log, _) = open(&disk, &options, with_recovery_point(6), LastShutdown::Unclean);
-    assert_eq!((log.log_start_offset(), log.log_end_offset()), (6, 6));
+    assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(6), Offset(6)));
     append_at(&mut log, NOW);
     assert_eq!(log.log_end_offset(), 7);
 }
@@ -255,17 +256,17 @@ fn size_retention_keeps_at_least_retention_bytes() {
     let mut log = open_with(&disk, options.clone());
     (0..9).for_each(|i| append_at(&mut log, NOW + i));
     assert_eq!((base_offsets(&disk), log.size_bytes()), (vec![0, 2, 4, 6, 8], 9 * 170));
-    assert_eq!(log.apply_retention(NOW, 9).expect("apply retention").log_start_offset, 4);
+    assert_eq!(log.apply_retention(NOW, Offset(9)).expect("apply retention").log_start_offset, 4);
     assert_eq!(log.size_bytes(), 5 * 170, "deleting another segment would leave less than retention.bytes");
     log.set_options(LogOptions { delete: false, retention_bytes: 0, retention_ms: 0, ..options });
     assert_eq!(
-        log.apply_retention(NOW + DAY_MS, 9).expect("apply retention").removed_segments,
+        log.apply_retention(NOW + DAY_MS, Offset(9)).expect("apply retention").removed_segments,
         0,
         "retention limits should not apply without cleanup.policy=delete"
     );
-    log.advance_log_start(8);
+    log.advance_log_start(Offset(8));
     assert_eq!(
-        log.apply_retention(NOW + DAY_MS, 9).expect("apply retention").removed_segments,
+        log.apply_retention(NOW + DAY_MS, Offset(9)).expect("apply retention").removed_segments,
         2,
         "segments below the log start offset should always be deleted"
     );
@@ -278,11 +279,11 @@ fn log_start_offset_is_monotonic_and_capped_at_log_end() {
     let mut log = open_clean(&disk());
     (0..9).for_each(|_| append_at(&mut log, NOW));
     for (requested, expected) in [(3, 3), (2, 3), (20, 9), (0, 9)] {
-        log.advance_log_start(requested);
+        log.advance_log_start(Offset(requested));
         assert_eq!(log.log_start_offset(), expected);
     }
     assert_eq!(
-        log.apply_retention(NOW, 9).expect("apply retention").removed_segments,
+        log.apply_retention(NOW, Offset(9)).expect("apply retention").removed_segments,
         0,
         "the active segment should be kept"
     );
@@ -295,8 +296,8 @@ fn retention_deletes_all_files_of_a_segment() {
     (0..9).for_each(|i| append_at(&mut log, NOW + i));
     sync(&mut log);
     let all = names(&disk).len();
-    log.advance_log_start(9);
-    log.apply_retention(NOW, 9).expect("apply retention");
+    log.advance_log_start(Offset(9));
+    log.apply_retention(NOW, Offset(9)).expect("apply retention");
     sync(&mut log);
     assert_eq!(names(&disk).len(), all - 4 * 3, "{:?}", names(&disk));
     assert!(names(&disk).iter().all(|name| !name.contains("deleted")));
@@ -304,7 +305,7 @@ fn retention_deletes_all_files_of_a_segment() {
 
 fn append_epoch(log: &mut Log, epoch: i32) {
     let batch = batch(log.log_end_offset(), Compression::None, &[NOW], 100);
-    let header = BatchHeader { partition_leader_epoch: epoch, ..header_of(&batch) };
+    let header = BatchHeader { partition_leader_epoch: LeaderEpoch(epoch), ..header_of(&batch) };
     log.append(&header, &batch[61..], NOW).expect("append a batch");
 }
 
@@ -312,19 +313,27 @@ fn append_epoch(log: &mut Log, epoch: i32) {
 fn epoch_end_offset_is_start_of_next_epoch() {
     let disk = disk();
     let mut log = open_clean(&disk);
-    assert_eq!(log.end_offset_for_epoch(0), (-1, -1));
+    assert_eq!(log.end_offset_for_epoch(LeaderEpoch(0)), (LeaderEpoch::UNKNOWN, Offset::UNKNOWN));
     for epoch in [2, 2, 5, 5, 5, 7] {
         append_epoch(&mut log, epoch);
     }
-    let end_offsets = |log: &Log| [-1, 0, 2, 3, 5, 6, 7, 8].map(|epoch| log.end_offset_for_epoch(epoch));
-    let expected = [(-1, -1), (0, 0), (2, 2), (2, 2), (5, 5), (5, 5), (7, 6), (-1, -1)];
+    let end_offsets = |log: &Log| [-1, 0, 2, 3, 5, 6, 7, 8].map(|epoch| log.end_offset_for_epoch(LeaderEpoch(epoch)));
+    let expected = [(-1, -1), (0, 0), (2, 2), (2, 2), (5, 5), (5, 5), (7, 6), (-1, -1)]
+        .map(|(epoch, end)| (LeaderEpoch(epoch), Offset(end)));
     assert_eq!(end_offsets(&log), expected);
-    log.assign_epoch(8);
-    assert_eq!(log.end_offset_for_epoch(8), (8, 6), "the current epoch should be known before its first batch");
-    assert_eq!(log.end_offset_for_epoch(7), (7, 6));
+    log.assign_epoch(LeaderEpoch(8));
+    assert_eq!(
+        log.end_offset_for_epoch(LeaderEpoch(8)),
+        (LeaderEpoch(8), Offset(6)),
+        "the current epoch should be known before its first batch"
+    );
+    assert_eq!(log.end_offset_for_epoch(LeaderEpoch(7)), (LeaderEpoch(7), Offset(6)));
     let stale = batch(6, Compression::None, &[NOW], 1);
     let result = log.append(&header_of(&stale), &stale[61..], NOW);
-    assert!(matches!(result, Err(AppendError::StaleLeaderEpoch { epoch: 0, latest: 7 })), "{result:?}");
+    assert!(
+        matches!(result, Err(AppendError::StaleLeaderEpoch { epoch: LeaderEpoch(0), latest: LeaderEpoch(7) })),
+        "{result:?}"
+    );
     log.close().expect("close the log");
     for (last_shutdown, recovery_point) in
         [(LastShutdown::Clean, 6), (LastShutdown::Unclean, 0), (LastShutdown::Unclean, 4)]
@@ -333,10 +342,13 @@ fn epoch_end_offset_is_start_of_next_epoch() {
         assert_eq!(end_offsets(&log), expected, "{last_shutdown:?}");
     }
     let (mut log, _) = open(&disk, &options(), with_recovery_point(0), LastShutdown::Clean);
-    log.truncate_to(3).expect("truncate the log");
-    assert_eq!((log.latest_epoch(), log.end_offset_for_epoch(5), log.end_offset_for_epoch(7)), (5, (5, 3), (-1, -1)));
+    log.truncate_to(Offset(3)).expect("truncate the log");
+    assert_eq!(
+        (log.latest_epoch(), log.end_offset_for_epoch(LeaderEpoch(5)), log.end_offset_for_epoch(LeaderEpoch(7))),
+        (LeaderEpoch(5), (LeaderEpoch(5), Offset(3)), (LeaderEpoch::UNKNOWN, Offset::UNKNOWN))
+    );
     append_epoch(&mut log, 6);
-    assert_eq!(log.end_offset_for_epoch(5), (5, 3));
+    assert_eq!(log.end_offset_for_epoch(LeaderEpoch(5)), (LeaderEpoch(5), Offset(3)));
 }
 
 #[test]
@@ -349,9 +361,12 @@ fn truncation_rolls_back_records_and_producer_state() {
     }
     let batches = read_all(&log);
     log.close().expect("close the log");
-    log.advance_log_start(3);
-    assert!(matches!(log.truncate_to(2), Err(ChangeError::BelowLogStart { offset: 2, log_start_offset: 3 })));
-    log.truncate_to(17).expect("truncate the log");
+    log.advance_log_start(Offset(3));
+    assert!(matches!(
+        log.truncate_to(Offset(2)),
+        Err(ChangeError::BelowLogStart { offset: Offset(2), log_start_offset: Offset(3) })
+    ));
+    log.truncate_to(Offset(17)).expect("truncate the log");
     assert_eq!(log.log_end_offset(), 16, "truncation inside a batch should remove the whole batch");
     assert_eq!(read_range(&log, 4, 16), batches[2..8]);
     let expected = header_of(&idempotent_batch(0, 1, 0, 16, 2));
@@ -362,11 +377,11 @@ fn truncation_rolls_back_records_and_producer_state() {
     );
     assert!(log_names(&disk).last().expect("log should have a segment") <= &format!("{:020}.log", 16));
     assert_eq!(log.synced_offset(), 16);
-    log.truncate_to(3).expect("truncate the log");
-    assert_eq!((log.log_start_offset(), log.log_end_offset()), (3, 3));
+    log.truncate_to(Offset(3)).expect("truncate the log");
+    assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(3), Offset(3)));
     append_bytes(&mut log, &batch(3, Compression::None, &[NOW], 5));
     let (log, recovery) = open(&disk, &options(), with_recovery_point(3), LastShutdown::Unclean);
-    assert_eq!((log.log_end_offset(), recovery.corrupt_ranges.len()), (4, 0));
+    assert_eq!((log.log_end_offset(), recovery.corrupt_ranges.len()), (Offset(4), 0));
 }
 
 #[test]
@@ -376,7 +391,7 @@ fn ticket_covers_only_earlier_appends() {
     append_some(&mut log, 2, 10);
     let ticket = log.sync_ticket().expect("log should have unflushed writes");
     append_some(&mut log, 3, 10);
-    assert_eq!((ticket.end_offset(), log.synced_offset()), (2, 0));
+    assert_eq!((ticket.end_offset(), log.synced_offset()), (Offset(2), Offset(0)));
     ticket.run().expect("run the sync ticket");
     log.complete_sync(&ticket);
     assert_eq!(log.synced_offset(), 2);
@@ -404,7 +419,7 @@ fn full_disk_rejects_appends_until_space_is_freed() {
     log.close().expect("close the log");
     let batches = read_all(&log);
     let (log, recovery) = open(&disk, &options(), with_recovery_point(0), LastShutdown::Unclean);
-    assert_eq!((recovery.truncated_at, recovery.corrupt_ranges.len(), log.log_end_offset()), (None, 0, 45));
+    assert_eq!((recovery.truncated_at, recovery.corrupt_ranges.len(), log.log_end_offset()), (None, 0, Offset(45)));
     assert_eq!(read_all(&log), batches);
 }
 
@@ -458,7 +473,7 @@ fn retention_on_full_disk_keeps_only_active_segment() {
         times: 1,
         failure: Failure::NoSpace,
     });
-    let retained = log.apply_retention(i64::MAX, 60).expect("apply retention");
+    let retained = log.apply_retention(i64::MAX, Offset(60)).expect("apply retention");
     assert_eq!((retained.removed_segments, log_names(&disk).len(), log.is_failed()), (segments - 1, 1, false));
     append_some(&mut log, 1, 250);
     assert_eq!(log.log_end_offset(), 61);
@@ -510,7 +525,7 @@ fn retention_creates_no_directory_entries() {
     append_some(&mut log, 60, 250);
     sync(&mut log);
     disk.record();
-    let retained = log.apply_retention(NOW, 60).expect("apply retention");
+    let retained = log.apply_retention(NOW, Offset(60)).expect("apply retention");
     assert!(retained.removed_segments > 1 && retained.log_start_offset > 0);
     let creates_entry = |op: &&Op| matches!(op, Op::Create { .. } | Op::Rename { .. });
     assert_eq!(disk.history().ops().iter().find(creates_entry), None);
@@ -535,14 +550,14 @@ fn file_open_failure_during_retention_is_retriable() {
             failure: Failure::NoSpace,
         });
         let late = NOW + 100_000;
-        let result = log.apply_retention(late, 60);
+        let result = log.apply_retention(late, Offset(60));
         failures += u32::from(result.is_err());
         assert!(!log.is_failed(), "after {after}: {result:?}");
         disk.clear_faults();
-        log.apply_retention(late, 60).expect("apply retention");
+        log.apply_retention(late, Offset(60)).expect("apply retention");
         append_some(&mut log, 1, 250);
         log.close().expect("close the log");
-        assert_eq!((log.log_start_offset(), log.log_end_offset()), (60, 61), "after {after}");
+        assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(60), Offset(61)), "after {after}");
     }
     assert!(failures > 0, "the injected fault should fail retention at least once");
 }
@@ -554,7 +569,7 @@ fn abandoned_log_writes_no_files_and_rejects_reads() {
     append_some(&mut log, 60, 250);
     log.snapshot_producers();
     let (ticket, reader) = (log.sync_ticket().expect("log should have unflushed writes"), log.reader());
-    assert!(reader.offset_for_timestamp(0, 60).expect("look up the timestamp").is_some());
+    assert!(reader.offset_for_timestamp(0, Offset(60)).expect("look up the timestamp").is_some());
     log.abandon();
     disk.remove_dir_all(&dir()).and_then(|()| disk.create_dir_all(&dir())).expect("recreate the partition directory");
     ticket.run().expect("run the sync ticket");
@@ -565,11 +580,17 @@ fn abandoned_log_writes_no_files_and_rejects_reads() {
         disk.open(&dir().join(name), OpenMode::CreateNew).expect("open the file");
     }
     assert!(
-        is_removed(reader.read(0, 1000, true, 60).err()),
+        is_removed(reader.read(Offset(0), 1000, true, Offset(60)).err()),
         "a read should report neither data nor corruption from the other log"
     );
-    assert!(is_removed(reader.read(0, 1000, true, 0).err()) && is_removed(reader.read(61, 1000, true, 99).err()));
-    assert!(is_removed(reader.offset_for_timestamp(0, 60).err()) && is_removed(reader.max_timestamp(60).err()));
+    assert!(
+        is_removed(reader.read(Offset(0), 1000, true, Offset(0)).err())
+            && is_removed(reader.read(Offset(61), 1000, true, Offset(99)).err())
+    );
+    assert!(
+        is_removed(reader.offset_for_timestamp(0, Offset(60)).err())
+            && is_removed(reader.max_timestamp(Offset(60)).err())
+    );
     assert!(log.sync_ticket().is_none() && log.close().is_err());
 }
 
@@ -646,11 +667,11 @@ fn concurrent_readers_see_only_complete_batches() {
         .map(|_| {
             let (reader, done) = (reader.clone(), done.clone());
             std::thread::spawn(move || {
-                let (mut next, mut seen) = (0, 0);
+                let (mut next, mut seen) = (Offset(0), 0);
                 let deadline = Instant::now() + Duration::from_secs(60);
                 while !(done.load(Ordering::Acquire) && next == reader.log_end_offset()) {
                     assert!(Instant::now() < deadline, "reader is stuck at offset {next}");
-                    match reader.read(next, 3000, true, i64::MAX) {
+                    match reader.read(next, 3000, true, Offset::MAX) {
                         Ok(read) => {
                             for batch in split(&read) {
                                 assert_eq!(chronik_protocol::batch::crc_of(&batch), header_of(&batch).crc);
@@ -704,8 +725,8 @@ fn directory_open_failure_does_not_fail_log() {
     append_at(&mut log, NOW);
     sync(&mut log);
     cannot_open();
-    assert!(log.apply_retention(NOW, 2).is_err() && !log.is_failed());
+    assert!(log.apply_retention(NOW, Offset(2)).is_err() && !log.is_failed());
     assert_eq!(log_names(&disk).len(), 2, "no segment should be deleted");
-    assert_eq!(log.apply_retention(NOW, 2).expect("apply retention").removed_segments, 2);
+    assert_eq!(log.apply_retention(NOW, Offset(2)).expect("apply retention").removed_segments, 2);
     assert_eq!((disk.pending_fault_rules(), log.is_failed()), (0, false));
 }

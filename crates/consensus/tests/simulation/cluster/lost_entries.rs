@@ -3,11 +3,12 @@
 
 use bytes::Bytes;
 use chronik_consensus::{MemberId, Role};
+use chronik_protocol::types::Offset;
 
 use super::{CheckResult, Disk, Simulation, change};
 
 impl Disk {
-    pub(super) fn log_end(&self) -> i64 {
+    pub(super) fn log_end(&self) -> Offset {
         self.base.offset + 1 + self.entries.len() as i64
     }
 
@@ -33,7 +34,7 @@ impl Simulation {
             members.keys().copied().partition(|id| self.lost.contains(id));
         let intact: Vec<_> = intact.into_iter().filter_map(|id| self.index_of(id)).collect();
         // A member that remembers an older membership could depend on the vote of the member that is lost.
-        let is_settled = intact.iter().all(|at| self.nodes[*at].disk.restore(i64::MAX).0.members == members);
+        let is_settled = intact.iter().all(|at| self.nodes[*at].disk.restore(Offset::MAX).0.members == members);
         if !is_settled || 2 * (lost.len() + 1) >= voters {
             return;
         }
@@ -51,7 +52,7 @@ impl Simulation {
 
     /// Returns the membership change that removes a lost member, or else moves toward `target` voters. `end` is the
     /// offset at which it is proposed.
-    pub(super) fn replacement(&self, members: &[(MemberId, Role)], target: usize, end: i64) -> Option<Bytes> {
+    pub(super) fn replacement(&self, members: &[(MemberId, Role)], target: usize, end: Offset) -> Option<Bytes> {
         let lost = members.iter().find(|(id, _)| self.lost.contains(id));
         let observer = members.iter().find(|(_, role)| *role == Role::Observer);
         let has_joined =
@@ -59,7 +60,7 @@ impl Simulation {
         match (lost, observer) {
             (Some((id, _)), _) => Some(change(0, *id)),
             (None, Some((id, _))) => has_joined(*id).then(|| change(2, *id)),
-            (None, None) => (members.len() < target).then(|| change(1, end as u64 + 1)),
+            (None, None) => (members.len() < target).then(|| change(1, end.0 as u64 + 1)),
         }
     }
 

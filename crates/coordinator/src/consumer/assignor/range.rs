@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_protocol::types::TopicId;
+use chronik_protocol::types::{PartitionId, TopicId};
 
 use super::{Assignment, Subscriber};
 
@@ -26,7 +26,10 @@ pub(super) fn assign(subscribers: &[Subscriber]) -> BTreeMap<String, Assignment>
         for (index, member_id) in members.into_iter().enumerate() {
             let end = next + each + i32::from((index as i32) < extra);
             if next < end {
-                assignments.entry(member_id.to_owned()).or_default().insert(topic_id, (next..end).collect());
+                assignments
+                    .entry(member_id.to_owned())
+                    .or_default()
+                    .insert(topic_id, (next..end).map(PartitionId).collect());
             }
             next = end;
         }

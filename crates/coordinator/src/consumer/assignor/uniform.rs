@@ -51,7 +51,7 @@ impl Loads {
         for (index, subscriber) in subscribers.iter().enumerate() {
             for (topic_id, partitions) in subscriber.previous {
                 let Some(count) = subscriber.topics.get(topic_id) else { continue };
-                for partition in partitions.range(..*count) {
+                for partition in partitions.range(..PartitionId(*count)) {
                     if owners.insert((*topic_id, *partition), index).is_none() {
                         self.counts[index] += 1;
                     }
@@ -67,7 +67,7 @@ impl Loads {
         for (topic_id, (partitions, members)) in topics {
             let mut by_load: BTreeSet<(usize, usize)> =
                 members.iter().map(|member| (self.counts[*member], *member)).collect();
-            for partition in 0..*partitions {
+            for partition in PartitionId::range(*partitions) {
                 let key = (*topic_id, partition);
                 if owners.contains_key(&key) {
                     continue;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use chronik_coordinator::{Assignment, JoinRequest, Protocol, SyncRequest};
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::types::PartitionId;
 
 use super::ConsumerFixture;
 
@@ -92,7 +93,7 @@ impl ClassicClient {
 }
 
 /// Partition numbers by topic name.
-pub type PartitionsByName = BTreeMap<String, BTreeSet<i32>>;
+pub type PartitionsByName = BTreeMap<String, BTreeSet<PartitionId>>;
 
 impl ConsumerFixture {
     pub fn by_name(&self, assignment: &Assignment) -> PartitionsByName {
@@ -112,7 +113,7 @@ fn put_named(out: &mut BytesMut, named: &PartitionsByName) {
         out.put_i16(name.len() as i16);
         out.put_slice(name.as_bytes());
         out.put_i32(partitions.len() as i32);
-        partitions.iter().for_each(|partition| out.put_i32(*partition));
+        partitions.iter().for_each(|partition| out.put_i32(partition.0));
     }
 }
 
@@ -145,7 +146,7 @@ fn parse_assignment(mut bytes: &[u8]) -> PartitionsByName {
     for _ in 0..bytes.get_i32() {
         let length = usize::from(bytes.get_u16());
         let name = String::from_utf8(bytes.copy_to_bytes(length).to_vec()).expect("topic name should be UTF-8");
-        let partitions = (0..bytes.get_i32()).map(|_| bytes.get_i32()).collect();
+        let partitions = (0..bytes.get_i32()).map(|_| PartitionId(bytes.get_i32())).collect();
         named.insert(name, partitions);
     }
     assert_eq!(bytes.get_i32(), -1, "the assignment should have no user data");

@@ -11,7 +11,7 @@ use chronik_coordinator::{
 use chronik_metadata::record::RemoveConsumerMembers;
 use chronik_metadata::request::StoreConsumerGroup;
 use chronik_metadata::{Image, Record, image};
-use chronik_protocol::types::TopicId;
+use chronik_protocol::types::{LeaderEpoch, TopicId};
 
 pub const SESSION_MS: i64 = 45_000;
 pub const REBALANCE_MS: i32 = 300_000;
@@ -158,7 +158,7 @@ impl ConsumerFixture {
         }));
         records.extend(members.into_iter().map(Record::ConsumerMember));
         records.extend(targets.into_iter().map(Record::ConsumerTarget));
-        self.disk.apply(self.disk.offset() + 1, 0, &records);
+        self.disk.apply(self.disk.offset() + 1, LeaderEpoch(0), &records);
     }
 
     /// Returns the stored group, which survives a restart.

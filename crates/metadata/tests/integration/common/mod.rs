@@ -9,16 +9,17 @@ use chronik_metadata::record::{
 use chronik_metadata::request::*;
 use chronik_metadata::{Image, Partition, Record};
 pub use chronik_protocol::rng::Rng;
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 use uuid::Uuid;
 
 pub const DEFAULTS: TopicDefaults = TopicDefaults { num_partitions: 1, replication_factor: 1 };
 
 pub fn controller(seed: u64) -> Controller {
-    let mut controller = Controller::new(seed, 1, Image::default(), ControllerConfig::default());
+    let mut controller = Controller::new(seed, LeaderEpoch(1), Image::default(), ControllerConfig::default());
     let activated = controller.handle(
         1,
         Request::Activate(Activate {
-            node_id: 1,
+            node_id: BrokerId(1),
             cluster_id: "cluster".to_owned(),
             incarnation_id: uuid::Uuid::from_u128(1),
             ..Activate::default()
@@ -42,7 +43,8 @@ pub fn with_brokers(seed: u64, brokers: i32, racks: bool) -> Controller {
 }
 
 /// Returns a function that builds the heartbeat of a caught-up broker that is ready to serve.
-pub fn heartbeat(broker_id: i32) -> impl Fn(&Image) -> BrokerHeartbeat {
+pub fn heartbeat(broker_id: impl Into<BrokerId>) -> impl Fn(&Image) -> BrokerHeartbeat {
+    let broker_id = broker_id.into();
     move |image| BrokerHeartbeat {
         broker_id,
         broker_epoch: image.broker(broker_id).map_or(-1, |broker| broker.epoch),
@@ -82,13 +84,15 @@ pub fn run_ticks(controller: &mut Controller, now_ms: u64) -> (Vec<Vec<Record>>,
 }
 
 /// The log of a replica that has no records and has not lost any.
-pub const TRUSTED_LOG: LogSummary = LogSummary { trust: LogTrust::Trusted, last_epoch: -1, end_offset: 0 };
+pub const TRUSTED_LOG: LogSummary =
+    LogSummary { trust: LogTrust::Trusted, last_epoch: LeaderEpoch::UNKNOWN, end_offset: Offset(0) };
 
 /// Returns the request in which a broker describes its replica of each leaderless partition with `log`.
-pub fn log_reports(image: &Image, broker_id: i32, log: impl Fn(&Partition) -> LogSummary) -> Request {
+pub fn log_reports(image: &Image, broker_id: impl Into<BrokerId>, log: impl Fn(&Partition) -> LogSummary) -> Request {
+    let broker_id = broker_id.into();
     let mut reports = Vec::new();
     for topic in image.topics() {
-        for (partition, state) in (0..).zip(topic.partitions()).filter(|(_, state)| state.leader < 0) {
+        for (partition, state) in topic.indexed_partitions().filter(|(_, state)| state.leader < 0) {
             reports.push(LogReport {
                 topic_id: topic.id,
                 partition,
@@ -102,13 +106,14 @@ pub fn log_reports(image: &Image, broker_id: i32, log: impl Fn(&Partition) -> Lo
 }
 
 /// Reports `log` for a broker's replicas of all leaderless partitions, and runs the elections that this allows.
-pub fn report_logs(controller: &mut Controller, now_ms: u64, broker_id: i32, log: LogSummary) {
+pub fn report_logs(controller: &mut Controller, now_ms: u64, broker_id: impl Into<BrokerId>, log: LogSummary) {
     let request = log_reports(controller.pending_image(), broker_id, |_| log);
     controller.handle(1, request);
     run_ticks(controller, now_ms);
 }
 
-pub fn register(broker_id: i32, incarnation: u128, rack: Option<String>) -> RegisterBroker {
+pub fn register(broker_id: impl Into<BrokerId>, incarnation: u128, rack: Option<String>) -> RegisterBroker {
+    let broker_id = broker_id.into();
     let endpoint =
         Endpoint { listener: "PLAINTEXT".to_owned(), host: format!("h{broker_id}"), port: 9092, security_protocol: 0 };
     RegisterBroker {
@@ -123,6 +128,10 @@ pub fn register(broker_id: i32, incarnation: u128, rack: Option<String>) -> Regi
 
 pub fn new_topic(name: &str, num_partitions: i32, replication_factor: i16) -> NewTopic {
     NewTopic { name: name.to_owned(), num_partitions, replication_factor, ..NewTopic::default() }
+}
+
+pub fn assignment(partition: i32, replicas: &[i32]) -> (PartitionId, Vec<BrokerId>) {
+    (PartitionId(partition), BrokerId::from_integers(replicas))
 }
 
 pub fn create(topics: Vec<NewTopic>) -> Request {
@@ -188,7 +197,7 @@ pub fn random_request(rng: &mut Rng, image: &Image) -> Request {
         }
         7 | 8 => {
             let (name, count) = (name(rng), rng.below(6) as i32);
-            let assignments = (rng.below(3) == 0).then(|| vec![vec![1 + rng.below(4) as i32]]);
+            let assignments = (rng.below(3) == 0).then(|| vec![vec![random_broker(rng)]]);
             Request::CreatePartitions(CreatePartitions {
                 topics: vec![NewPartitions { name, count, assignments }],
                 validate_only,
@@ -197,7 +206,7 @@ pub fn random_request(rng: &mut Rng, image: &Image) -> Request {
         9..=11 => {
             let resource = match rng.below(4) {
                 0 => ConfigResource::Broker(None),
-                1 => ConfigResource::Broker(Some(rng.below(5) as i32)),
+                1 => ConfigResource::Broker(Some(BrokerId(rng.below(5) as i32))),
                 _ => ConfigResource::Topic(name(rng)),
             };
             let value = |rng: &mut Rng| (rng.below(3) > 0).then(|| rng.below(100).to_string());
@@ -207,9 +216,9 @@ pub fn random_request(rng: &mut Rng, image: &Image) -> Request {
             Request::SetConfigs(SetConfigs { resources, validate_only })
         }
         12 => Request::RegisterBroker(register(rng.below(5) as i32 - 1, rng.below(3).into(), Some("a".to_owned()))),
-        13 => Request::UnregisterBroker(UnregisterBroker { broker_id: rng.below(5) as i32 }),
+        13 => Request::UnregisterBroker(UnregisterBroker { broker_id: BrokerId(rng.below(5) as i32) }),
         14 => {
-            let broker_id = rng.below(4) as i32;
+            let broker_id = BrokerId(rng.below(4) as i32);
             let broker_epoch = image.broker(broker_id).map_or(0, |broker| broker.epoch) + (rng.below(4) == 0) as i64;
             Request::AllocateProducerIds(AllocateProducerIds { broker_id, broker_epoch, count: rng.below(1000) as i32 })
         }
@@ -254,8 +263,10 @@ pub fn random_request(rng: &mut Rng, image: &Image) -> Request {
             Request::UpdateFeatures(UpdateFeatures { updates: vec![update], validate_only })
         }
         26 => {
-            let replicas = (rng.below(4) > 0).then(|| (0..rng.below(3)).map(|_| rng.below(5) as i32).collect());
-            let partitions = vec![Reassignment { topic: name(rng), partition: rng.below(3) as i32, replicas }];
+            let replicas =
+                (rng.below(4) > 0).then(|| (0..rng.below(3)).map(|_| BrokerId(rng.below(5) as i32)).collect());
+            let partitions =
+                vec![Reassignment { topic: name(rng), partition: PartitionId(rng.below(3) as i32), replicas }];
             let allow_replication_factor_change = rng.below(2) == 0;
             let request = AlterPartitionReassignments { partitions, allow_replication_factor_change };
             Request::AlterPartitionReassignments(request)
@@ -268,14 +279,18 @@ pub fn random_request(rng: &mut Rng, image: &Image) -> Request {
         }
         _ => Request::ChangeLogStart(ChangeLogStart {
             topic_id: topic_id(rng),
-            partition: rng.below(3) as i32,
-            offset: rng.below(1000) as i64 - 10,
+            partition: PartitionId(rng.below(3) as i32),
+            offset: Offset(rng.below(1000) as i64 - 10),
             leader_epoch: None,
         }),
     }
 }
 
 /// Returns a random ACL, which may be invalid.
+fn random_broker(rng: &mut Rng) -> BrokerId {
+    BrokerId(1 + rng.below(4) as i32)
+}
+
 fn random_acl(rng: &mut Rng) -> AclRecord {
     AclRecord {
         resource_type: rng.below(6) as i32,
@@ -336,14 +351,20 @@ fn store_consumer_group(rng: &mut Rng, topic_id: Uuid) -> Request {
 }
 
 pub fn new_offset(partition: i32, offset: i64) -> NewOffset {
-    NewOffset { partition, offset, leader_epoch: 2, metadata: "words".into() }
+    NewOffset {
+        partition: PartitionId(partition),
+        offset: Offset(offset),
+        leader_epoch: LeaderEpoch(2),
+        metadata: "words".into(),
+    }
 }
 
 fn random_topic(rng: &mut Rng, name: impl Fn(&mut Rng) -> String) -> NewTopic {
     let mut topic = new_topic(&name(rng), rng.below(5) as i32 - 1, rng.below(4) as i16 - 1);
     if rng.below(4) == 0 {
         topic = NewTopic { num_partitions: -1, replication_factor: -1, ..topic };
-        topic.assignments = (0..1 + rng.below(3) as i32).map(|index| (index, vec![1 + rng.below(4) as i32])).collect();
+        topic.assignments =
+            (0..1 + rng.below(3) as i32).map(|index| (PartitionId(index), vec![random_broker(rng)])).collect();
     }
     topic.configs = (0..rng.below(3)).map(|_| (format!("k{}", rng.below(3)), "v".to_owned())).collect();
     topic
@@ -353,7 +374,7 @@ fn random_topic(rng: &mut Rng, name: impl Fn(&mut Rng) -> String) -> NewTopic {
 pub fn replay<'a>(log: impl IntoIterator<Item = &'a Vec<Record>>, epoch: i32) -> Image {
     let mut image = Image::default();
     for (offset, records) in (0..).zip(log) {
-        image.apply(offset, epoch, records);
+        image.apply(Offset(offset), LeaderEpoch(epoch), records);
     }
     image
 }

@@ -5,6 +5,7 @@ use chronik_protocol::batch::{self, BatchHeader, Compression, HEADER_LEN};
 use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::records::{self, Limits, Record, RecordsError};
 use chronik_protocol::rng;
+use chronik_protocol::types::LeaderEpoch;
 
 pub const CODECS: [Compression; 5] =
     [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
@@ -28,7 +29,7 @@ pub fn long_value() -> Vec<u8> {
 
 /// Builds the records of the `small.*` test vectors with `BatchBuilder`.
 pub fn small_batch(codec: Compression) -> Bytes {
-    let mut builder = BatchBuilder::new().leader_epoch(7).producer(4000, 3, 11).compression(codec, None);
+    let mut builder = BatchBuilder::new().leader_epoch(LeaderEpoch(7)).producer(4000, 3, 11).compression(codec, None);
     builder.push(1000, Some(b"k0"), Some(b"v0"), &[("h", Some(b"x")), ("n", None)]);
     builder.push(1005, None, Some(b""), &[]);
     builder.push(999, Some(b""), None, &[]);

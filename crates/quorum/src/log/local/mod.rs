@@ -80,7 +80,7 @@ impl LocalOptions {
     pub fn new(start: LastShutdown) -> Self {
         LocalOptions {
             start,
-            recovery_point: 0,
+            recovery_point: Offset(0),
             accepted_end: None,
             snapshot_entries: 100_000,
             snapshot_bytes: 20 << 20,

@@ -32,7 +32,7 @@ pub struct OpenedLog {
 
 /// The maximum valid controller epoch. Each start or election uses one epoch, so a higher value indicates corruption.
 /// Accepting it could also exhaust the epochs available to future leaders.
-const MAX_EPOCH: LeaderEpoch = 1 << 30;
+const MAX_EPOCH: LeaderEpoch = LeaderEpoch(1 << 30);
 
 /// Recovers the log and validates its epoch. Blocks on disk I/O.
 fn open(
@@ -184,7 +184,7 @@ impl OpenedLog {
     /// Returns whether this node has joined the quorum but has not yet applied the entry that added it. Until then, the
     /// image can list the node under a member ID that it had before it rejoined, which it must not use.
     pub fn is_joining(&self) -> bool {
-        self.state_file.state().is_some_and(|state| state.member_id > (self.image().offset() + 1) as MemberId)
+        self.state_file.state().is_some_and(|state| state.member_id > (self.image().offset().0 + 1) as MemberId)
     }
 
     /// Durably records that the log once reached `log_end`, so that it cannot be opened again.
@@ -220,7 +220,7 @@ impl OpenedLog {
     pub fn run_standalone(self, node_id: BrokerId, peers: Arc<dyn Peers>) -> Arc<LocalLog> {
         let OpenedLog { env, location, state_file, options, recovered } = self;
         let RecoveredLog { mut log, image, since_snapshot, .. } = recovered;
-        let epoch = image.epoch().max(log.latest_epoch()).max(0).saturating_add(1);
+        let epoch = image.epoch().max(log.latest_epoch()).max(LeaderEpoch(0)).saturating_add(1);
         log.assign_epoch(epoch);
         let leader = LeaderInfo { controller: Some(node_id), epoch, is_active_leader: true };
         let published = Arc::new(PublishedState::new(leader, Arc::new(image), log.reader()));

@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn file_names_match_kafka_and_ids_sort_by_age() {
-        let id = SnapshotId { end_offset: 1234, epoch: 5 };
+        let id = SnapshotId { end_offset: Offset(1234), epoch: LeaderEpoch(5) };
         assert_eq!(id.file_name(), "00000000000000001234-0000000005.checkpoint");
         assert_eq!(SnapshotId::parse(&id.file_name()), Some(id));
         for other in
@@ -184,6 +184,6 @@ mod tests {
         {
             assert_eq!(SnapshotId::parse(other), None, "{other}");
         }
-        assert!(id < SnapshotId { end_offset: 1235, epoch: 5 });
+        assert!(id < SnapshotId { end_offset: Offset(1235), epoch: LeaderEpoch(5) });
     }
 }

@@ -149,7 +149,7 @@ impl StandaloneWriter {
     }
 
     fn into_handoff(self, restored: RestoredState) -> Option<QuorumHandoff> {
-        let member_id = self.cx.published.image().quorum().find(|member| member.node_id == self.node_id)?.member_id;
+        let member_id = self.cx.published.image().quorum().find(|member| member.node_id() == self.node_id)?.member_id;
         Some(QuorumHandoff { member_id, cx: self.cx, log: self.log.ok()?, restored })
     }
 
@@ -214,7 +214,7 @@ impl StandaloneWriter {
             // The precomputed metadata image includes the entries that failed, so a new image is built from the
             // committed ones.
             let mut image = Image::clone(&self.cx.published.image());
-            for (offset, records) in (proposal.base_offset()..).zip(&proposal.entries[..committed]) {
+            for (offset, records) in proposal.base_offset().onward().zip(&proposal.entries[..committed]) {
                 image.apply(offset, proposal.epoch, records);
             }
             Arc::new(image)
@@ -233,7 +233,7 @@ impl StandaloneWriter {
                 return;
             }
         };
-        tracing::info!(%dir, end_offset = id.end_offset, epoch = id.epoch, "metadata snapshot written");
+        tracing::info!(%dir, end_offset = %id.end_offset, epoch = %id.epoch, "metadata snapshot written");
         let Ok(mut log) = self.take_log() else { return };
         let (location, now_ms) = (self.cx.location.clone(), self.cx.env.clock.wall_ms());
         // No metadata can be committed until this deletion finishes, so it must not queue behind background work.

@@ -276,21 +276,21 @@ mod tests {
     }
 
     fn records(offset: Offset) -> Vec<Record> {
-        vec![Record::ProducerIds(ProducerIds { broker_id: 1, next_producer_id: offset + 1 })]
+        vec![Record::ProducerIds(ProducerIds { broker_id: 1, next_producer_id: offset.0 + 1 })]
     }
 
-    fn entries(offsets: std::ops::Range<Offset>, epoch: LeaderEpoch) -> Vec<LogEntry> {
+    fn entries(offsets: std::ops::Range<i64>, epoch: LeaderEpoch) -> Vec<LogEntry> {
         let value = |offset| {
             let mut value = Vec::new();
             entry::encode_into(&records(offset), &mut value);
             value.into()
         };
-        offsets.map(|offset| LogEntry { offset, epoch, value: value(offset) }).collect()
+        offsets.map(Offset).map(|offset| LogEntry { offset, epoch, value: value(offset) }).collect()
     }
 
     fn write(entries: Vec<LogEntry>) -> WriteBatch {
-        let end = entries.last().map_or(0, |entry| entry.offset + 1);
-        let epoch = entries.last().map_or(0, |entry| entry.epoch);
+        let end = entries.last().map_or(Offset(0), |entry| entry.offset + 1);
+        let epoch = entries.last().map_or(LeaderEpoch(0), |entry| entry.epoch);
         WriteBatch { entries, vote: Some(Vote { epoch, voted_for: None, commit_end: end }), ..WriteBatch::default() }
     }
 
@@ -298,14 +298,19 @@ mod tests {
     fn new_leader_overwrites_uncommitted_entries() {
         let disk = new_disk();
         let mut log = member(&disk);
-        let writes = [write(entries(0..10, 0)), write(entries(4..6, 1)), write(entries(6..7, 2))];
+        let writes = [
+            write(entries(0..10, LeaderEpoch(0))),
+            write(entries(4..6, LeaderEpoch(1))),
+            write(entries(6..7, LeaderEpoch(2))),
+        ];
         log.store(&writes);
         drop(log);
         let RecoveredLog { image, restored, .. } = reopen(&disk);
         let restored = restored.expect("a quorum member has Raft state");
-        let expected = [entries(0..4, 0), entries(4..6, 1), entries(6..7, 2)].concat();
+        let expected =
+            [entries(0..4, LeaderEpoch(0)), entries(4..6, LeaderEpoch(1)), entries(6..7, LeaderEpoch(2))].concat();
         assert_eq!(restored.entries, expected);
-        assert_eq!((restored.vote.epoch, image.offset(), image.next_producer_id()), (2, 6, 7));
+        assert_eq!((restored.vote.epoch, image.offset(), image.next_producer_id()), (LeaderEpoch(2), Offset(6), 7));
     }
 
     /// A corrupt, too high epoch in the last log entry would let a node win elections. Recovery must check it even if
@@ -314,10 +319,10 @@ mod tests {
     fn epoch_above_vote_is_corruption_and_never_caused_by_crash() {
         let disk = new_disk();
         let mut log = member(&disk);
-        log.store(&[write(entries(0..3, 0))]);
+        log.store(&[write(entries(0..3, LeaderEpoch(0)))]);
         disk.record();
-        let vote = Vote { epoch: 4, voted_for: None, commit_end: 3 };
-        let next = WriteBatch { vote: Some(vote), ..write(entries(3..5, 4)) };
+        let vote = Vote { epoch: LeaderEpoch(4), voted_for: None, commit_end: Offset(3) };
+        let next = WriteBatch { vote: Some(vote), ..write(entries(3..5, LeaderEpoch(4))) };
         log.store(&[next]);
         let history = disk.history();
         let mut replay = history.replay();
@@ -325,16 +330,19 @@ mod tests {
             replay.images(1, 6).for_each(|(_, crashed_disk)| drop(reopen(&crashed_disk)));
         }
 
-        let corrupt = WriteBatch { vote: None, ..write(entries(5..6, 4 | 256)) };
+        let corrupt = WriteBatch { vote: None, ..write(entries(5..6, LeaderEpoch(4 | 256))) };
         log.store(&[corrupt]);
         drop(log);
         let opened = Member::open(&disk);
-        assert!(matches!(opened, Err(OpenError::InvalidEpoch { epoch: 260, .. })));
+        assert!(matches!(opened, Err(OpenError::InvalidEpoch { epoch: LeaderEpoch(260), .. })));
     }
 
     /// Returns a write of entries that are not known to be committed.
-    fn uncommitted(offsets: std::ops::Range<Offset>, epoch: LeaderEpoch) -> WriteBatch {
-        WriteBatch { vote: Some(Vote { epoch, voted_for: Some(2), commit_end: 0 }), ..write(entries(offsets, epoch)) }
+    fn uncommitted(offsets: std::ops::Range<i64>, epoch: LeaderEpoch) -> WriteBatch {
+        WriteBatch {
+            vote: Some(Vote { epoch, voted_for: Some(2), commit_end: Offset(0) }),
+            ..write(entries(offsets, epoch))
+        }
     }
 
     #[test]
@@ -342,7 +350,12 @@ mod tests {
         let disk = new_disk();
         let mut log = member(&disk);
         disk.record();
-        for write in [uncommitted(0..6, 0), uncommitted(6..9, 0), uncommitted(4..5, 1), uncommitted(5..8, 1)] {
+        for write in [
+            uncommitted(0..6, LeaderEpoch(0)),
+            uncommitted(6..9, LeaderEpoch(0)),
+            uncommitted(4..5, LeaderEpoch(1)),
+            uncommitted(5..8, LeaderEpoch(1)),
+        ] {
             log.store(&[write]);
         }
         let history = disk.history();
@@ -360,7 +373,8 @@ mod tests {
         const BYTES_PER_PAGE: usize = 700;
         let disk = new_disk();
         let mut log = member(&disk);
-        let writes = [uncommitted(0..2, 2), uncommitted(2..4, 3), uncommitted(4..5, 7)];
+        let writes =
+            [uncommitted(0..2, LeaderEpoch(2)), uncommitted(2..4, LeaderEpoch(3)), uncommitted(4..5, LeaderEpoch(7))];
         writes.chunks(1).for_each(|write| log.store(write));
         let expected: Vec<_> = writes.iter().flat_map(|write| write.entries.clone()).collect();
         let mut detected = 0;
@@ -390,16 +404,17 @@ mod tests {
     fn crash_during_snapshot_install_leaves_old_or_new_log() {
         let disk = new_disk();
         let mut log = member(&disk);
-        log.store(&[write(entries(0..10, 0))]);
+        log.store(&[write(entries(0..10, LeaderEpoch(0)))]);
 
         let mut image = Image::default();
-        (0..=50).for_each(|offset| image.apply(offset, 2, &records(offset)));
+        (0..=50).for_each(|offset| image.apply(Offset(offset), LeaderEpoch(2), &records(Offset(offset))));
         let member = QuorumMember { member_id: 7, role: 2, ..QuorumMember::default() };
-        image.apply(51, 2, &[Record::QuorumMember(member)]);
+        image.apply(Offset(51), LeaderEpoch(2), &[Record::QuorumMember(member)]);
         let bytes = snapshot::encode(&image).into();
-        let snapshot = Snapshot { offset: 51, epoch: 2, members: members(&image), bytes };
+        let snapshot = Snapshot { offset: Offset(51), epoch: LeaderEpoch(2), members: members(&image), bytes };
         disk.record();
-        let writes = [WriteBatch { snapshot: Some(snapshot), ..write(Vec::new()) }, write(entries(52..55, 2))];
+        let writes =
+            [WriteBatch { snapshot: Some(snapshot), ..write(Vec::new()) }, write(entries(52..55, LeaderEpoch(2)))];
         log.store(&writes);
         drop(log);
 
@@ -411,13 +426,18 @@ mod tests {
                 let RecoveredLog { image, restored, .. } = reopen(&crashed_disk);
                 let restored = restored.expect("a quorum member has Raft state");
                 match restored.log_start {
-                    0 => {
-                        assert_eq!(restored.entries, entries(0..10, 0), "{crash_mode:?} at {}", replay.boundary());
+                    Offset(0) => {
+                        assert_eq!(
+                            restored.entries,
+                            entries(0..10, LeaderEpoch(0)),
+                            "{crash_mode:?} at {}",
+                            replay.boundary()
+                        );
                         old += 1;
                     }
-                    52 => {
+                    Offset(52) => {
                         assert_eq!(image.quorum().count(), 1);
-                        assert!(entries(52..55, 2).starts_with(&restored.entries));
+                        assert!(entries(52..55, LeaderEpoch(2)).starts_with(&restored.entries));
                         new += 1;
                     }
                     other => panic!("{crash_mode:?} at {}: unexpected log start offset {other}", replay.boundary()),

@@ -289,7 +289,7 @@ impl Driver {
             return Err(TransferError::NotLeader);
         }
         let image = self.cx.published.image();
-        let voter = image.quorum().find(|member| member.node_id == to && member.role == QuorumMember::VOTER);
+        let voter = image.quorum().find(|member| member.node_id() == to && member.role == QuorumMember::VOTER);
         self.engine.transfer(voter.ok_or(TransferError::NotAVoter(to))?.member_id);
         Ok(())
     }
@@ -370,7 +370,7 @@ impl Driver {
             self.confirmed_reads.extend(self.reads.remove(&id).map(|read| (offset, read.reply)));
         }
         for cause in effects.elections {
-            let node = |id| self.membership.find(&self.cx.published.image(), id).map(|member| member.node_id);
+            let node = |id| self.membership.find(&self.cx.published.image(), id).map(|member| member.node_id());
             elections::report(cause, &self.cx.published.metrics().elections, node);
         }
         let leadership = self.engine.leadership();
@@ -462,7 +462,7 @@ impl Driver {
 
     fn publish_leader(&self, leader: Option<MemberId>, epoch: LeaderEpoch, is_active_leader: bool) {
         let image = self.cx.published.image();
-        let controller = leader.and_then(|id| self.membership.find(&image, id)).map(|member| member.node_id);
+        let controller = leader.and_then(|id| self.membership.find(&image, id)).map(|member| member.node_id());
         // This node is reported as the active leader only after it has applied all committed entries, so that its
         // controller starts with complete metadata. The check ignores entries from this node's own pending proposals.
         // Those are applied only when their whole proposal has committed.
@@ -473,8 +473,8 @@ impl Driver {
         let previous = self.cx.published.set_leader(current);
         if previous.controller != controller {
             match controller {
-                Some(node) => tracing::info!(node, epoch, "the metadata quorum has a leader"),
-                None => tracing::info!(epoch, "the metadata quorum has no known leader"),
+                Some(node) => tracing::info!(%node, %epoch, "the metadata quorum has a leader"),
+                None => tracing::info!(%epoch, "the metadata quorum has no known leader"),
             }
         }
     }

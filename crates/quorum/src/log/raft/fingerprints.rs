@@ -37,8 +37,8 @@ impl Fingerprints {
 
     /// Returns the first log offset greater than `after` at which the metadata image is due to be hashed.
     fn next_offset(&self, after: Offset) -> Offset {
-        let interval = self.interval as Offset;
-        (after / interval + 1) * interval
+        let interval = self.interval as i64;
+        Offset((after.0 / interval + 1) * interval)
     }
 
     /// Hashes `image` for comparison with other nodes, if a hash is due at the offset of the log entry that was just
@@ -61,11 +61,11 @@ impl Fingerprints {
         published: &Arc<PublishedState>,
     ) {
         let (base, next) = (before.offset() + 1, self.next_offset(before.offset()));
-        if next >= base + entries.len() as Offset {
+        if next >= base + entries.len() as i64 {
             return;
         }
         let mut image = before.clone();
-        for (offset, records) in (base..=next).zip(entries) {
+        for (offset, records) in base.until(next + 1).zip(entries) {
             image.apply(offset, epoch, records);
         }
         self.compute(image, tasks, published);

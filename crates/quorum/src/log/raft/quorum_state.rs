@@ -26,7 +26,7 @@ use std::sync::Arc;
 use chronik_consensus::{MemberId, Vote};
 use chronik_env::fs::{File, OpenMode, read_exact_at};
 use chronik_protocol::fault_injection::{Fault, is_injected};
-use chronik_protocol::types::Offset;
+use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::checksummed;
 use parking_lot::Mutex;
 
@@ -129,7 +129,7 @@ impl QuorumStateFile {
             slots.file = Some(file);
         }
         if is_injected(Fault::LossyVoterVotes) {
-            (state.log_end, slots.is_copy) = (0, false);
+            (state.log_end, slots.is_copy) = (Offset(0), false);
         }
         (slots.state, slots.sequence) = (Some(state), sequence);
         Ok(Self(Arc::new(Mutex::new(slots))))
@@ -241,11 +241,11 @@ fn parse(lines: &str, version: i64) -> Result<Slot, &'static str> {
         return Err("version");
     }
     let vote = Vote {
-        epoch: signed("epoch")?.try_into().map_err(|_| "epoch")?,
+        epoch: LeaderEpoch(signed("epoch")?.try_into().map_err(|_| "epoch")?),
         voted_for: value("voted.for").map(|_| unsigned("voted.for")).transpose()?,
-        commit_end: signed("commit.end")?,
+        commit_end: Offset(signed("commit.end")?),
     };
-    let state = QuorumState { vote, log_end: signed("log.end")?, member_id: unsigned("member.id")? };
+    let state = QuorumState { vote, log_end: Offset(signed("log.end")?), member_id: unsigned("member.id")? };
     Ok(Slot { state, sequence: unsigned("sequence")?, file_id: unsigned("file.id")? })
 }
 
@@ -255,12 +255,16 @@ mod tests {
 
     use chronik_env::fs::{read_file, replace_file};
     use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, SimDisk};
+    use chronik_protocol::types::LeaderEpoch;
 
     use super::*;
 
     const PATH: &str = "/log/quorum-state";
-    const STATE: QuorumState =
-        QuorumState { vote: Vote { epoch: 7, voted_for: Some(3), commit_end: 1042 }, log_end: 1050, member_id: 5 };
+    const STATE: QuorumState = QuorumState {
+        vote: Vote { epoch: LeaderEpoch(7), voted_for: Some(3), commit_end: Offset(1042) },
+        log_end: Offset(1050),
+        member_id: 5,
+    };
 
     fn open(disk: &SimDisk) -> Result<QuorumStateFile, QuorumStateError> {
         QuorumStateFile::open(&LogLocation { disk: Arc::new(disk.clone()), dir: PathBuf::from("/log") })
@@ -292,7 +296,10 @@ mod tests {
     fn version_1_is_read_and_upgraded() {
         let (disk, _) = written(1);
         let file = open_with(&disk, b"version=1\nepoch=7\nvoted.for=3\ncommit.end=1042\n").expect("the file is valid");
-        assert_eq!((file.state(), file.is_copy()), (Some(QuorumState { log_end: 0, member_id: 0, ..STATE }), false));
+        assert_eq!(
+            (file.state(), file.is_copy()),
+            (Some(QuorumState { log_end: Offset(0), member_id: 0, ..STATE }), false)
+        );
         file.write(STATE).expect("no disk fault is injected");
         assert_eq!(open(&disk).expect("the file is valid").state(), Some(STATE));
     }
@@ -334,7 +341,7 @@ mod tests {
                 times: 1,
                 failure: Failure::Eio,
             });
-            let next = QuorumState { log_end: 2000, ..STATE };
+            let next = QuorumState { log_end: Offset(2000), ..STATE };
             assert!(file.write(next).is_err());
             assert!([Some(STATE), Some(next)].contains(&open(&disk).expect("one slot is intact").state()));
         }

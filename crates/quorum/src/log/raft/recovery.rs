@@ -13,7 +13,7 @@ use crate::log::local::{OpenError, OpenedLog};
 
 /// The number of offsets that forced recovery skips. Member IDs are derived from offsets, so the gap avoids reusing an
 /// ID that the lost voters assigned without the survivor's knowledge.
-const RECOVERY_OFFSET_GAP: Offset = 1_000_000;
+const RECOVERY_OFFSET_GAP: i64 = 1_000_000;
 
 /// The end position of one copy of the metadata log. After a majority of voters is lost, the surviving copy with the
 /// greatest position contains every committed entry that any survivor has.
@@ -84,7 +84,8 @@ impl SurvivingLog {
     pub async fn recover(mut self, survivor: &QuorumMember) -> Result<(), OpenError> {
         let offset = self.image.offset() + 1 + RECOVERY_OFFSET_GAP;
         let records = self.image.recover_quorum(survivor, offset);
-        let vote_epoch = self.opened.recovered.restored.as_ref().map_or(-1, |restored| restored.vote.epoch);
+        let vote_epoch =
+            self.opened.recovered.restored.as_ref().map_or(LeaderEpoch::UNKNOWN, |restored| restored.vote.epoch);
         // The epoch jumps ahead because other nodes may have seen elections that this node missed.
         let epoch = vote_epoch.max(self.image.epoch()).saturating_add(RECOVERY_EPOCH_BUMP);
         self.image.apply(offset, epoch, &records);

@@ -109,7 +109,7 @@ impl Peers for NoPeers {
 /// Opens the log and starts it in standalone mode as node 1.
 pub async fn open_on(env: &Env, options: LocalOptions) -> Result<Arc<LocalLog>, OpenError> {
     let opened = with_timeout(OpenedLog::open(env, PathBuf::from(DATA_DIR), options)).await?;
-    Ok(opened.run_standalone(1, Arc::new(NoPeers)))
+    Ok(opened.run_standalone(BrokerId(1), Arc::new(NoPeers)))
 }
 
 pub async fn open(disk: &SimDisk, options: LocalOptions) -> Result<Arc<LocalLog>, OpenError> {
@@ -169,7 +169,7 @@ pub async fn start_on(
 ) -> Result<ControllerHandle, StartError> {
     let log = open_on(env, options(LastShutdown::Unclean)).await.expect("the log opens");
     let activate = Activate {
-        node_id: 1,
+        node_id: BrokerId(1),
         cluster_id: cluster_id.to_owned(),
         incarnation_id: uuid::Uuid::from_u128(5),
         ..Activate::default()
@@ -185,7 +185,8 @@ pub async fn start(disk: &SimDisk) -> ControllerHandle {
 }
 
 /// Registers a broker and returns its broker epoch.
-pub async fn register(handle: &ControllerHandle, broker_id: BrokerId) -> i64 {
+pub async fn register(handle: &ControllerHandle, broker_id: impl Into<BrokerId>) -> i64 {
+    let broker_id = broker_id.into();
     let broker = RegisterBroker {
         broker_id,
         incarnation_id: Uuid::from_u128(5),

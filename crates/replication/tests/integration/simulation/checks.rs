@@ -1,6 +1,8 @@
 //! The safety invariants that are checked after every step, against a global list of committed records that brokers
 //! cannot see.
 
+use chronik_protocol::types::Offset;
+
 use super::*;
 
 impl Simulation {
@@ -22,8 +24,10 @@ impl Simulation {
         }
         self.last_high_watermarks[id] = end;
         let start = node.log.start.min(end);
-        let common_end = end.min(self.committed.len() as Offset);
-        if node.log.between(start, common_end) != &self.committed[start.min(common_end) as usize..common_end as usize] {
+        let common_end = end.min(Offset(self.committed.len() as i64));
+        if node.log.between(start, common_end)
+            != &self.committed[start.min(common_end).0 as usize..common_end.0 as usize]
+        {
             return Err(format!(
                 "broker {id} exposes records below offset {common_end} that differ from the committed ones"
             ));
@@ -43,7 +47,7 @@ impl Simulation {
         if self.fault == Some(Fault::UncleanElections) {
             return Ok(());
         }
-        let end = self.committed.len() as Offset;
+        let end = Offset(self.committed.len() as i64);
         for node in self.nodes.iter().filter(|node| matches!(node.role, Role::Leading(_))) {
             let (id, start, metadata_start) =
                 (node.id, node.log.start, self.controller.images[node.image_index].log_start);
@@ -55,7 +59,7 @@ impl Simulation {
             }
         }
         for &member in &self.controller.image().isr {
-            let log = &self.nodes[member as usize].log;
+            let log = &self.nodes[member.0 as usize].log;
             if log.start > self.deleted_below || log.flushed < end {
                 let (start, synced) = (log.start, log.flushed);
                 return Err(format!(
@@ -63,7 +67,7 @@ impl Simulation {
                      committed"
                 ));
             }
-            if log.between(log.start, end) != &self.committed[log.start as usize..] {
+            if log.between(log.start, end) != &self.committed[log.start.0 as usize..] {
                 return Err(format!(
                     "ISR member {member} has records below offset {end} that differ from the committed ones"
                 ));

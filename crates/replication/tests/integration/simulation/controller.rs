@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::types::{BrokerId, Offset};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_replication::{AlterPartition, Assignment, Registration};
 
 use super::Fault;
@@ -18,7 +18,7 @@ pub struct Broker {
 #[derive(Clone, Debug)]
 pub struct Image {
     pub leader: Option<BrokerId>,
-    pub leader_epoch: i32,
+    pub leader_epoch: LeaderEpoch,
     pub partition_epoch: i32,
     pub replicas: Vec<BrokerId>,
     /// The target replicas of the reassignment in progress, if any.
@@ -62,16 +62,17 @@ impl Controller {
     /// Creates a controller with the registered brokers `0..brokers`, of which the first `replicas` are assigned the
     /// partition.
     pub fn new(brokers: i32, replicas: i32, fault: Option<Fault>) -> Self {
-        let registered = (0..brokers).map(|id| (id, Broker { epoch: i64::from(id), fenced: false })).collect();
-        let replicas: Vec<_> = (0..replicas).collect();
+        let registered =
+            (0..brokers).map(|id| (BrokerId(id), Broker { epoch: i64::from(id), fenced: false })).collect();
+        let replicas: Vec<_> = (0..replicas).map(BrokerId).collect();
         let first = Image {
-            leader: Some(0),
-            leader_epoch: 0,
+            leader: Some(BrokerId(0)),
+            leader_epoch: LeaderEpoch(0),
             partition_epoch: 0,
             isr: replicas.clone(),
             replicas,
             target: None,
-            log_start: 0,
+            log_start: Offset(0),
             brokers: registered,
         };
         Controller { images: vec![first], next_broker_epoch: i64::from(brokers), fault }
@@ -190,7 +191,7 @@ impl Controller {
             _ => removes || adds,
         };
         if image.leader != old.leader || bumps_epoch {
-            image.leader_epoch += 1;
+            image.leader_epoch = image.leader_epoch.next();
         }
         let is_same = image.leader_epoch == old.leader_epoch && image.isr == old.isr && image.replicas == old.replicas;
         image.partition_epoch += i32::from(!is_same);

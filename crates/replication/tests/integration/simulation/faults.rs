@@ -1,5 +1,7 @@
 //! The random faults and administrative actions of the simulation.
 
+use chronik_protocol::types::{BrokerId, Offset};
+
 use super::*;
 
 impl Simulation {
@@ -8,8 +10,8 @@ impl Simulation {
         match self.rng.below(14) {
             0..3 if self.nodes[id].up => self.crash(id),
             0..5 => self.restart(id),
-            5 => self.controller.set_fenced(id as BrokerId, true),
-            6..9 => self.controller.elect(id as BrokerId),
+            5 => self.controller.set_fenced(BrokerId(id as i32), true),
+            6..9 => self.controller.elect(BrokerId(id as i32)),
             9 => {
                 let busy = (0..self.connections.len()).find(|&id| !self.connections[id].is_idle());
                 self.drop_connection(busy.unwrap_or(id));
@@ -48,13 +50,13 @@ impl Simulation {
         }
         if self.fault == Some(Fault::AlterPartitionOutOfOrder) {
             self.delayed_requests
-                .extend(connection.requests.into_iter().map(|(epoch, request)| (id as BrokerId, epoch, request)));
+                .extend(connection.requests.into_iter().map(|(epoch, request)| (BrokerId(id as i32), epoch, request)));
         }
         self.nodes[id].update_high_watermark();
     }
 
     fn crash(&mut self, id: usize) {
-        let kept = self.rng.below(4) as Offset;
+        let kept = self.rng.below(4) as i64;
         self.nodes[id].crash(kept);
         self.connections[id] = ControllerConnection::default();
         self.last_high_watermarks[id] = self.nodes[id].high_watermark;
@@ -71,7 +73,7 @@ impl Simulation {
         node.up = true;
         node.process += 1;
         if !skips_registration {
-            node.broker_epoch = self.controller.register(id as BrokerId);
+            node.broker_epoch = self.controller.register(BrokerId(id as i32));
             node.registered_at = self.controller.images.len() - 1;
             node.image_index = node.image_index.saturating_sub(self.rng.below(4) as usize);
         }
@@ -81,19 +83,19 @@ impl Simulation {
     pub(super) fn unfence(&mut self, id: usize) {
         let node = &self.nodes[id];
         if node.up && node.image_index >= node.registered_at {
-            self.controller.set_fenced(id as BrokerId, false);
+            self.controller.set_fenced(BrokerId(id as i32), false);
         }
     }
 
     /// Wipes a broker's disk, but only if the ISR has another member, because no protocol survives the loss of the last
     /// copy.
     fn lose_disk(&mut self, id: usize) {
-        if self.controller.image().isr.iter().any(|&member| member != id as BrokerId) {
+        if self.controller.image().isr.iter().any(|&member| member != BrokerId(id as i32)) {
             self.count("disk lost");
             self.crash(id);
             self.nodes[id].lose_disk();
-            self.last_high_watermarks[id] = 0;
-            self.controller.set_fenced(id as BrokerId, true);
+            self.last_high_watermarks[id] = Offset(0);
+            self.controller.set_fenced(BrokerId(id as i32), true);
             if self.rng.one_in(2) {
                 self.restart(id);
             }
@@ -102,7 +104,7 @@ impl Simulation {
 
     /// Adds a broker to the partition's replicas, or removes it if it is already one.
     fn reassign(&mut self, id: usize) {
-        let id = id as BrokerId;
+        let id = BrokerId(id as i32);
         let mut target = self.controller.image().replicas.clone();
         match target.iter().position(|&replica| replica == id) {
             Some(index) if target.len() > 2 => _ = target.remove(index),
@@ -120,7 +122,7 @@ impl Simulation {
         if !matches!(node.role, Role::Leading(_)) {
             return;
         }
-        let to = node.log.start + self.rng.below((node.high_watermark - node.log.start).max(0) as u64 + 1) as Offset;
+        let to = node.log.start + self.rng.below((node.high_watermark - node.log.start).max(0) as u64 + 1) as i64;
         // After an unclean leader election, the controller ignores DeleteRecords from the former leader, because those
         // offsets may hold different records on the new leader.
         let is_accepted =

@@ -20,11 +20,11 @@ pub struct Log {
 
 impl Log {
     pub fn end(&self) -> Offset {
-        self.start + self.records.len() as Offset
+        self.start + self.records.len() as i64
     }
 
     pub fn last_epoch(&self) -> LeaderEpoch {
-        self.records.last().map_or(-1, |record| record.epoch)
+        self.records.last().map_or(LeaderEpoch::UNKNOWN, |record| record.epoch)
     }
 
     pub fn state(&self) -> LogState {
@@ -33,7 +33,7 @@ impl Log {
 
     /// Returns the records in the offset range `from..to`, clamped to the log.
     pub fn between(&self, from: Offset, to: Offset) -> &[Record] {
-        let index = |offset: Offset| (offset - self.start).clamp(0, self.records.len() as Offset) as usize;
+        let index = |offset: Offset| (offset - self.start).clamp(0, self.records.len() as i64) as usize;
         &self.records[index(from).min(index(to))..index(to)]
     }
 
@@ -41,14 +41,14 @@ impl Log {
     pub fn epoch_end(&self, requested: LeaderEpoch, current: LeaderEpoch) -> EpochEnd {
         let newest = current.max(self.last_epoch());
         if requested < 0 || requested > newest {
-            return EpochEnd { epoch: -1, end_offset: -1 };
+            return EpochEnd { epoch: LeaderEpoch::UNKNOWN, end_offset: Offset::UNKNOWN };
         }
         if requested == newest {
             return EpochEnd { epoch: requested, end_offset: self.end() };
         }
         let until = self.records.iter().take_while(|record| record.epoch <= requested).count();
         let epoch = until.checked_sub(1).map_or(requested, |last| self.records[last].epoch);
-        EpochEnd { epoch, end_offset: self.start + until as Offset }
+        EpochEnd { epoch, end_offset: self.start + until as i64 }
     }
 
     pub fn truncate(&mut self, to: Offset) {

@@ -172,15 +172,15 @@ impl Simulation {
             fault,
             min_insync_replicas: 1 + rng.below(2) as i32,
             controller: Controller::new(brokers, replicas, fault),
-            nodes: (0..brokers).map(|id| Node::new(id, fault)).collect(),
+            nodes: (0..brokers).map(|id| Node::new(BrokerId(id), fault)).collect(),
             connections: (0..brokers).map(|_| ControllerConnection::default()).collect(),
             delayed_requests: Vec::new(),
             network: Vec::new(),
             next_value: 0,
             is_quiet: false,
             committed: Vec::new(),
-            deleted_below: 0,
-            last_high_watermarks: vec![0; brokers as usize],
+            deleted_below: Offset(0),
+            last_high_watermarks: vec![Offset(0); brokers as usize],
             loss_percent: rng.below(4) * rng.below(10),
             duplicate_percent: rng.below(4) * rng.below(12),
             fault_one_in: [10, 30, 100][rng.below(3) as usize],
@@ -193,7 +193,7 @@ impl Simulation {
     pub fn run(&mut self, steps: usize) -> Result<(), Violation> {
         let result = self.run_steps(steps).and_then(|()| self.recover());
         result.map_err(|description| Violation { is_safety_violation: true, description })?;
-        *self.counts.entry("elected").or_default() += self.controller.image().leader_epoch as u64;
+        *self.counts.entry("elected").or_default() += self.controller.image().leader_epoch.0 as u64;
         match self.has_converged() {
             true => Ok(()),
             false => Err(Violation { is_safety_violation: false, description: self.describe() }),
@@ -261,7 +261,7 @@ impl Simulation {
     fn acknowledge(&mut self, id: usize) -> Result<(), String> {
         for waiting in self.nodes[id].take_acknowledged() {
             self.count("acknowledged");
-            let offset = waiting.offset as usize;
+            let offset = waiting.offset.0 as usize;
             self.nodes[id].update_high_watermark();
             self.check_visible_records(id)?;
             if self.fault != Some(Fault::UncleanElections) && self.committed.get(offset) != Some(&waiting.record) {
@@ -290,7 +290,7 @@ impl Simulation {
                 self.fetch(id);
             }
             self.nodes[id].remove_replica();
-            self.last_high_watermarks[id] = 0;
+            self.last_high_watermarks[id] = Offset(0);
         }
     }
 
@@ -300,7 +300,7 @@ impl Simulation {
         if !self.nodes[id].up {
             // The broker's session expires unless the broker restarts first.
             match self.rng.one_in(2) {
-                true => self.controller.set_fenced(id as BrokerId, true),
+                true => self.controller.set_fenced(BrokerId(id as i32), true),
                 false => self.restart(id),
             }
         }
@@ -309,7 +309,7 @@ impl Simulation {
         }
         self.alter_isr(id);
         self.nodes[id].update_high_watermark();
-        if !self.controller.image().registration(id as BrokerId).is_active {
+        if !self.controller.image().registration(BrokerId(id as i32)).is_active {
             self.unfence(id);
         }
     }
@@ -346,7 +346,7 @@ impl Simulation {
         if self.rng.one_in(2)
             && let Some((sender_epoch, request)) = self.connections[id].requests.pop_front()
         {
-            let error_code = self.controller.alter_partition(id as BrokerId, sender_epoch, &request);
+            let error_code = self.controller.alter_partition(BrokerId(id as i32), sender_epoch, &request);
             match error_code {
                 ErrorCode::None => self.count("ISR changed"),
                 ErrorCode::IneligibleReplica => self.count("ISR change rejected"),

@@ -1,5 +1,7 @@
 //! The simulated network between brokers, which drops, delays, duplicates and reorders messages.
 
+use chronik_protocol::types::BrokerId;
+
 use super::*;
 
 /// The maximum delay of a duplicated message, in milliseconds.
@@ -17,7 +19,7 @@ impl Simulation {
 
     /// Sends a message to the given process of broker `to`, or to its current process if `process` is `None`.
     fn send(&mut self, to: BrokerId, process: Option<u32>, message: Message) {
-        let process = process.unwrap_or(self.nodes[to as usize].process);
+        let process = process.unwrap_or(self.nodes[to.0 as usize].process);
         if self.rng.below(100) < self.duplicate_percent {
             let due_ms = self.now_ms + self.rng.below(MAX_DELAY_MS) as i64;
             self.network.push(Envelope { to, process, due_ms, message: message.copy() });
@@ -38,7 +40,7 @@ impl Simulation {
     }
 
     pub(super) fn deliver(&mut self, envelope: Envelope) -> Result<(), String> {
-        let id = envelope.to as usize;
+        let id = envelope.to.0 as usize;
         if !self.nodes[id].up || self.nodes[id].process != envelope.process {
             return Ok(());
         }
@@ -95,7 +97,7 @@ impl Simulation {
 
     /// Handles a fetch request on broker `id` and returns the response.
     fn handle_fetch(&mut self, id: usize, mut fetch: ReplicaFetch) -> Message {
-        let count = self.rng.below(6) as Offset;
+        let count = self.rng.below(6) as i64;
         let node = &mut self.nodes[id];
         let registered = self.controller.images[node.image_index].registration(fetch.replica);
         if self.fault == Some(Fault::IgnoresBrokerEpochs) {

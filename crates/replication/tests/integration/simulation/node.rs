@@ -49,12 +49,12 @@ impl Node {
             id,
             up: true,
             process: 0,
-            broker_epoch: i64::from(id),
+            broker_epoch: i64::from(id.0),
             registered_at: 0,
             image_index: 0,
             log: Log::default(),
-            high_watermark: 0,
-            checkpoint: 0,
+            high_watermark: Offset(0),
+            checkpoint: Offset(0),
             role: Role::None,
             pending_produces: Vec::new(),
             fault,
@@ -110,7 +110,7 @@ impl Node {
     pub fn remove_replica(&mut self) {
         self.resign();
         if self.is_registered() {
-            (self.log, self.high_watermark, self.checkpoint) = (Log::default(), 0, 0);
+            (self.log, self.high_watermark, self.checkpoint) = (Log::default(), Offset(0), Offset(0));
         }
     }
 
@@ -197,7 +197,7 @@ impl Node {
         }
         let mut position = follower.next_fetch(&log)?;
         if self.has_fault(Fault::TruncatesToTheHighWatermark) || self.has_fault(Fault::PositionWithoutEpoch) {
-            position.last_fetched_epoch = -1;
+            position.last_fetched_epoch = LeaderEpoch::UNKNOWN;
         }
         Some((*leader, position))
     }
@@ -262,7 +262,7 @@ impl Node {
     }
 
     /// Crashes the broker. Up to `kept` unflushed records survive.
-    pub fn crash(&mut self, kept: Offset) {
+    pub fn crash(&mut self, kept: i64) {
         self.up = false;
         self.resign();
         let end = (self.log.flushed + kept).min(self.log.end()).max(self.log.start);
@@ -272,7 +272,7 @@ impl Node {
     }
 
     pub fn lose_disk(&mut self) {
-        (self.log, self.high_watermark, self.checkpoint) = (Log::default(), 0, 0);
+        (self.log, self.high_watermark, self.checkpoint) = (Log::default(), Offset(0), Offset(0));
     }
 }
 

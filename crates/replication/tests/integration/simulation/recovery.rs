@@ -1,5 +1,7 @@
 //! The final phase of a run, in which faults stop and all replicas must converge.
 
+use chronik_protocol::types::BrokerId;
+
 use super::*;
 
 /// The maximum number of recovery rounds. It exceeds the slowest catch-up, which advances one record or one epoch per
@@ -44,9 +46,9 @@ impl Simulation {
     /// produce request is pending.
     pub(super) fn has_converged(&self) -> bool {
         let image = self.controller.image();
-        let Some(leader) = image.leader.map(|id| &self.nodes[id as usize]) else { return false };
+        let Some(leader) = image.leader.map(|id| &self.nodes[id.0 as usize]) else { return false };
         let matches_leader = |id: &BrokerId| {
-            let node = &self.nodes[*id as usize];
+            let node = &self.nodes[id.0 as usize];
             // Only offsets that both logs retain are compared. The leader's log can start earlier than a follower's, if
             // it was elected before it learned that the previous leader had deleted old records.
             let (start, end) = (leader.log.start.max(node.log.start), leader.log.end());

@@ -10,7 +10,7 @@ use chronik_env::sim_disk::SimDisk;
 use chronik_protocol::batch::{BatchHeader, Compression, HEADER_LEN};
 use chronik_protocol::builder::BatchBuilder;
 pub use chronik_protocol::rng::Rng;
-use chronik_protocol::types::TopicId;
+use chronik_protocol::types::{LeaderEpoch, Offset, TopicId};
 use chronik_storage::{CheckpointedOffsets, FileCache, LastShutdown, Log, LogOptions, OpenError, RecoveryReport};
 
 pub const TOPIC_ID: TopicId = TopicId::from_u128(0x1122_3344_5566_4788_99aa_bbcc_ddee_ff00);
@@ -67,13 +67,14 @@ pub fn open_clean(disk: &SimDisk) -> Log {
 }
 
 /// Returns checkpointed offsets with the given recovery point and a log start offset of 0.
-pub fn with_recovery_point(recovery_point: i64) -> CheckpointedOffsets {
-    CheckpointedOffsets { log_start_offset: 0, recovery_point }
+pub fn with_recovery_point(recovery_point: impl Into<Offset>) -> CheckpointedOffsets {
+    CheckpointedOffsets { log_start_offset: Offset(0), recovery_point: recovery_point.into() }
 }
 
 /// Builds a batch at `base_offset` with one record per timestamp.
-pub fn batch(base_offset: i64, codec: Compression, timestamps: &[i64], value_len: usize) -> Bytes {
-    let mut builder = BatchBuilder::new().base_offset(base_offset).leader_epoch(0).compression(codec, None);
+pub fn batch(base_offset: impl Into<Offset>, codec: Compression, timestamps: &[i64], value_len: usize) -> Bytes {
+    let mut builder =
+        BatchBuilder::new().base_offset(base_offset.into()).leader_epoch(LeaderEpoch(0)).compression(codec, None);
     for (i, timestamp) in timestamps.iter().enumerate() {
         builder.push(*timestamp, None, Some(&vec![b'a' + (i % 26) as u8; value_len]), &[]);
     }
@@ -81,8 +82,17 @@ pub fn batch(base_offset: i64, codec: Compression, timestamps: &[i64], value_len
 }
 
 /// Builds a batch of `records` records from an idempotent producer.
-pub fn idempotent_batch(base_offset: i64, producer: i64, epoch: i16, sequence: i32, records: usize) -> Bytes {
-    let mut builder = BatchBuilder::new().base_offset(base_offset).leader_epoch(0).producer(producer, epoch, sequence);
+pub fn idempotent_batch(
+    base_offset: impl Into<Offset>,
+    producer: i64,
+    epoch: i16,
+    sequence: i32,
+    records: usize,
+) -> Bytes {
+    let mut builder = BatchBuilder::new()
+        .base_offset(base_offset.into())
+        .leader_epoch(LeaderEpoch(0))
+        .producer(producer, epoch, sequence);
     for _ in 0..records {
         builder.push(NOW, None, Some(b"v"), &[]);
     }
@@ -101,8 +111,9 @@ pub fn append_bytes(log: &mut Log, batch: &[u8]) {
 pub fn append_some(log: &mut Log, count: usize, value_len: usize) {
     for _ in 0..count {
         let base = log.log_end_offset();
-        let batch = batch(base, Compression::None, &[NOW.saturating_add(base)], value_len);
-        let header = BatchHeader { partition_leader_epoch: log.latest_epoch().max(0), ..header_of(&batch) };
+        let batch = batch(base, Compression::None, &[NOW.saturating_add(base.0)], value_len);
+        let header =
+            BatchHeader { partition_leader_epoch: log.latest_epoch().max(LeaderEpoch(0)), ..header_of(&batch) };
         log.append(&header, &batch[HEADER_LEN..], NOW).expect("append a batch");
     }
 }
@@ -136,7 +147,7 @@ pub fn read_all(log: &Log) -> Vec<Vec<u8>> {
 pub fn read_to_last(log: &Log) -> Vec<Vec<u8>> {
     let (reader, mut next, mut batches) = (log.reader(), log.log_start_offset(), Vec::new());
     loop {
-        let read = reader.read(next, 1500, true, i64::MAX).expect("read from the log");
+        let read = reader.read(next, 1500, true, Offset::MAX).expect("read from the log");
         if read.is_empty() {
             return batches;
         }
@@ -145,8 +156,9 @@ pub fn read_to_last(log: &Log) -> Vec<Vec<u8>> {
     }
 }
 
-pub fn read_range(log: &Log, from: i64, to: i64) -> Vec<Vec<u8>> {
-    let (reader, mut next, mut batches) = (log.reader(), from, Vec::new());
+pub fn read_range(log: &Log, from: impl Into<Offset>, to: impl Into<Offset>) -> Vec<Vec<u8>> {
+    let (reader, mut next, mut batches) = (log.reader(), from.into(), Vec::new());
+    let to = to.into();
     while next < to {
         let read = reader.read(next, 1500, true, to).expect("read from the log");
         assert!(!read.is_empty(), "empty read at offset {next}");

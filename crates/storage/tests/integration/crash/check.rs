@@ -7,6 +7,7 @@ use chronik_env::block::BlockPool;
 use chronik_env::fs::Disk;
 use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::batch::{BatchHeader, crc_of};
+use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::{CheckpointedOffsets, LastShutdown, Log, LogOptions, SequenceCheck};
 
 use crate::crash::model::{Batch, Expected, NO_PRODUCER, Producer, Version, end_of, follows_large_gap};
@@ -16,8 +17,8 @@ use crate::crash::workload::{PRODUCERS, TOPIC_ID, log_dir, read_checkpoints};
 #[derive(Clone, PartialEq, Eq)]
 pub struct ObservedLog {
     pub checkpointed: CheckpointedOffsets,
-    pub log_start: i64,
-    pub log_end: i64,
+    pub log_start: Offset,
+    pub log_end: Offset,
     /// The batches in the log, starting with the one that contains the log start offset.
     pub batches: Vec<Vec<u8>>,
 }
@@ -171,8 +172,9 @@ pub fn check_derived(log: &Log, version: &[Arc<Batch>], now_ms: i64) {
         match last {
             None => {
                 let unknown_producer = Producer { id, epoch: 0, sequence: 77 };
-                let result =
-                    log.producers().check(&Batch::new(0, 0, unknown_producer, now_ms, &[vec![]]).header, now_ms);
+                let result = log
+                    .producers()
+                    .check(&Batch::new(Offset(0), LeaderEpoch(0), unknown_producer, now_ms, &[vec![]]).header, now_ms);
                 assert_eq!(result, Ok(SequenceCheck::New), "producer {id} should be unknown");
             }
             Some(last) if last.header.base_offset >= log_start => check_producer(log, &last.header, now_ms),
@@ -185,7 +187,7 @@ pub fn check_derived(log: &Log, version: &[Arc<Batch>], now_ms: i64) {
 fn check_producer(log: &Log, last: &BatchHeader, now_ms: i64) {
     let check = |sequence: i32| {
         let producer = Producer { id: last.producer_id, epoch: last.producer_epoch, sequence };
-        log.producers().check(&Batch::new(0, 0, producer, now_ms, &[vec![]]).header, now_ms)
+        log.producers().check(&Batch::new(Offset(0), LeaderEpoch(0), producer, now_ms, &[vec![]]).header, now_ms)
     };
     let result = log.producers().check(last, now_ms);
     let duplicate = SequenceCheck::Duplicate { base_offset: last.base_offset, timestamp: last.max_timestamp };
@@ -204,7 +206,7 @@ fn check_producer(log: &Log, last: &BatchHeader, now_ms: i64) {
 }
 
 /// Asserts that a recovered log accepts appends, and that both old and new batches survive a power loss after a flush.
-pub fn check_usable(opener: &Opener, disk: &SimDisk, mut log: Log, observed: &ObservedLog, leader_epoch: i32) {
+pub fn check_usable(opener: &Opener, disk: &SimDisk, mut log: Log, observed: &ObservedLog, leader_epoch: LeaderEpoch) {
     log.assign_epoch(leader_epoch);
     let mut batches = observed.batches.clone();
     for _ in 0..2 {

@@ -21,6 +21,7 @@ use std::collections::BTreeSet;
 use check::{ObservedLog, Opener, check_contents, check_derived, check_usable};
 use chronik_env::block::BlockPool;
 use chronik_env::sim_disk::{CrashMode, Replay, SimDisk};
+use chronik_protocol::types::LeaderEpoch;
 use chronik_storage::LastShutdown;
 use model::{Expected, Fact, end_of};
 
@@ -32,7 +33,7 @@ const CRASH_RECOVERY_EVERY: usize = 16;
 /// possible disk states that it checks for each such crash.
 const IMAGES_PER_RECOVERY_BOUNDARY: usize = 3;
 /// A leader epoch higher than any that the workload uses.
-const LATER_EPOCH: i32 = 1000;
+const LATER_EPOCH: LeaderEpoch = LeaderEpoch(1000);
 
 /// Returns the minimum number of post-crash disk images to check. Debug builds check fewer, because they are about ten
 /// times slower.

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN, crc_of_parts};
+use chronik_protocol::types::{LeaderEpoch, Offset};
 
 /// An appended record batch.
 #[derive(Debug)]
@@ -23,14 +24,14 @@ pub enum Fact {
     /// The log has these contents, or is being changed to have them.
     Contents(Version),
     /// All records below this offset are durable.
-    Synced(i64),
+    Synced(Offset),
     /// The log is being truncated to this offset.
-    Truncating(i64),
+    Truncating(Offset),
     /// The log start offset may have advanced up to this offset.
-    LogStart(i64),
+    LogStart(Offset),
     /// A truncation or reset has become durable, so the log's earlier contents cannot reappear after a crash. Holds the
     /// log start offset at that moment, which a recovered log's start offset must not exceed.
-    Truncated(i64),
+    Truncated(Offset),
     /// The log was closed cleanly.
     Closed,
     /// No operation on the log is in progress.
@@ -54,8 +55,8 @@ pub struct Expected {
     /// The possible contents of the log. The recovered log must be a prefix of one of them.
     pub candidates: Vec<Version>,
     /// The offset below which all records must survive.
-    pub required_end: i64,
-    pub max_log_start: i64,
+    pub required_end: Offset,
+    pub max_log_start: Offset,
     pub closed: bool,
     pub idle: bool,
     pub sync_failed: bool,
@@ -66,8 +67,8 @@ impl Default for Expected {
         Expected {
             current: Vec::new(),
             candidates: vec![Vec::new()],
-            required_end: 0,
-            max_log_start: 0,
+            required_end: Offset(0),
+            max_log_start: Offset(0),
             closed: false,
             idle: true,
             sync_failed: false,
@@ -110,8 +111,8 @@ pub fn is_prefix(part: &[Arc<Batch>], whole: &[Arc<Batch>]) -> bool {
 }
 
 /// Returns the offset after the last batch, or 0 if there are no batches.
-pub fn end_of(version: &[Arc<Batch>]) -> i64 {
-    version.last().map_or(0, |batch| batch.header.next_offset())
+pub fn end_of(version: &[Arc<Batch>]) -> Offset {
+    version.last().map_or(Offset(0), |batch| batch.header.next_offset())
 }
 
 /// Returns whether the offset gap before `next` exceeds the 32-bit offset range of a segment, which forces a new
@@ -134,7 +135,13 @@ pub const NO_PRODUCER: Producer = Producer { id: -1, epoch: -1, sequence: -1 };
 impl Batch {
     /// Builds an uncompressed batch with one record per value, all with the same `timestamp` in milliseconds. Each
     /// record's key is its offset, so keys are unique within a log.
-    pub fn new(base_offset: i64, leader_epoch: i32, producer: Producer, timestamp: i64, values: &[Vec<u8>]) -> Batch {
+    pub fn new(
+        base_offset: Offset,
+        leader_epoch: LeaderEpoch,
+        producer: Producer,
+        timestamp: i64,
+        values: &[Vec<u8>],
+    ) -> Batch {
         let mut body = Vec::new();
         for (delta, value) in values.iter().enumerate() {
             write_record(&mut body, delta as i64, &(base_offset + delta as i64).to_be_bytes(), value);

@@ -9,7 +9,7 @@ use chronik_env::block::BlockPool;
 use chronik_env::fs::Disk;
 use chronik_env::random::Random;
 use chronik_env::sim_disk::{DiskCall, Failure, FaultRule, History, SimDisk};
-use chronik_protocol::types::TopicId;
+use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use chronik_storage::compaction::CompactionOptions;
 use chronik_storage::{CheckpointedOffsets, LastShutdown, Log, LogOptions, SyncTicket, checkpoint};
 
@@ -34,7 +34,7 @@ pub fn options(seed: u64) -> LogOptions {
     LogOptions {
         oversized_batch_bytes: 0,
         replica: None,
-        max_leader_epoch: i32::MAX,
+        max_leader_epoch: LeaderEpoch::MAX,
         segment_bytes: [4000, 5000, 8000, 40_000][(seed % 4) as usize],
         segment_ms: 500,
         segment_jitter_ms: 0,
@@ -52,7 +52,7 @@ pub fn read_checkpoints(disk: &SimDisk) -> CheckpointedOffsets {
     let read = |name: &str| {
         let offsets = checkpoint::read_offsets(disk, &Path::new(CHECKPOINT_DIR).join(name))
             .expect("a checkpoint should never be torn");
-        offsets.get(&partition()).copied().unwrap_or(0)
+        offsets.get(&partition()).copied().unwrap_or(Offset(0))
     };
     CheckpointedOffsets {
         log_start_offset: read(checkpoint::LOG_START),
@@ -65,8 +65,8 @@ pub fn sync_checkpoints(disk: &SimDisk) {
     disk.sync_dir(Path::new(CHECKPOINT_DIR)).expect("flush the directory");
 }
 
-fn partition() -> (String, i32) {
-    ("events".to_owned(), 0)
+fn partition() -> (String, PartitionId) {
+    ("events".to_owned(), PartitionId(0))
 }
 
 /// The result of a completed workload run.
@@ -105,7 +105,7 @@ struct Driver {
     facts: BTreeMap<usize, Vec<Fact>>,
     version: Version,
     next_sequence: BTreeMap<i64, (i16, i32)>,
-    leader_epoch: i32,
+    leader_epoch: LeaderEpoch,
     now_ms: i64,
     calls: BTreeSet<&'static str>,
 }
@@ -128,7 +128,7 @@ impl Driver {
             facts: BTreeMap::new(),
             version: Vec::new(),
             next_sequence: BTreeMap::new(),
-            leader_epoch: 0,
+            leader_epoch: LeaderEpoch(0),
             now_ms,
             calls: BTreeSet::new(),
         }
@@ -198,7 +198,7 @@ impl Driver {
         self.record_fact(before, Fact::Contents(self.version.clone()));
     }
 
-    fn next_batch(&mut self, base_offset: i64) -> Batch {
+    fn next_batch(&mut self, base_offset: Offset) -> Batch {
         let records = 1 + self.below(4);
         let values: Vec<Vec<u8>> = (0..records).map(|_| vec![b'a' + self.below(26) as u8; self.value_len()]).collect();
         let producer = self.producer(records as i32);
@@ -259,7 +259,7 @@ impl Driver {
         self.write_checkpoint(checkpoint::RECOVERY_POINT, self.log.synced_offset());
     }
 
-    fn write_checkpoint(&self, name: &str, offset: i64) {
+    fn write_checkpoint(&self, name: &str, offset: Offset) {
         let offsets = BTreeMap::from([(partition(), offset)]);
         checkpoint::write_offsets(&self.disk, &Path::new(CHECKPOINT_DIR).join(name), &offsets)
             .expect("write the checkpoint");
@@ -274,7 +274,7 @@ impl Driver {
         self.now_ms += self.below(1500) as i64;
         let before = self.disk.boundary();
         let retained = self.log.apply_retention(self.now_ms, self.log.synced_offset()).expect("apply retention");
-        assert!(retained.log_start_offset <= self.log.synced_offset().max(0));
+        assert!(retained.log_start_offset <= self.log.synced_offset().max(Offset(0)));
         self.record_fact(before, Fact::LogStart(retained.log_start_offset));
         if self.below(2) == 0 {
             self.write_checkpoint(checkpoint::LOG_START, self.log.log_start_offset());
@@ -288,14 +288,16 @@ impl Driver {
             min_compaction_lag_ms: 0,
             max_compaction_lag_ms: i64::MAX,
             delete_retention_ms: 0,
-            removal_offset: i64::MAX,
+            removal_offset: Offset::MAX,
             checks_tombstones: false,
             dedupe_buffer_bytes: 1 << 20,
             min_free_bytes: 0,
             hash_key: [0; 16],
         };
-        let compaction =
-            self.log.plan_compaction(0, self.log.synced_offset(), options, self.now_ms).expect("plan compaction");
+        let compaction = self
+            .log
+            .plan_compaction(Offset(0), self.log.synced_offset(), options, self.now_ms)
+            .expect("plan compaction");
         let segments =
             || self.disk.names(&log_dir()).unwrap_or_default().iter().filter(|n| n.ends_with(".log")).count();
         let before = segments();
@@ -344,7 +346,8 @@ impl Driver {
             return;
         }
         let end = self.log.log_end_offset();
-        let at = if self.below(2) == 0 { end + self.below(20) as i64 } else { self.below(end as u64 + 1) as i64 };
+        let at =
+            if self.below(2) == 0 { end + self.below(20) as i64 } else { Offset(self.below(end.0 as u64 + 1) as i64) };
         self.lower_checkpoint(checkpoint::RECOVERY_POINT, at);
         self.lower_checkpoint(checkpoint::LOG_START, at);
         let before = self.disk.boundary();
@@ -356,7 +359,7 @@ impl Driver {
     }
 
     /// Records the log's expected state for a truncation or reset that started after `before` disk operations.
-    fn record_truncation(&mut self, before: usize, end: i64) {
+    fn record_truncation(&mut self, before: usize, end: Offset) {
         self.record_fact(before, Fact::Truncating(end));
         self.record_fact(before, Fact::Contents(self.version.clone()));
         self.record_fact(self.disk.boundary(), Fact::Truncated(self.log.log_start_offset()));
@@ -365,7 +368,7 @@ impl Driver {
         self.change_leader();
     }
 
-    fn lower_checkpoint(&self, name: &str, offset: i64) {
+    fn lower_checkpoint(&self, name: &str, offset: Offset) {
         let checkpointed = read_checkpoints(&self.disk);
         let current =
             if name == checkpoint::LOG_START { checkpointed.log_start_offset } else { checkpointed.recovery_point };
@@ -385,7 +388,7 @@ impl Driver {
     }
 
     fn change_leader(&mut self) {
-        self.leader_epoch += 1 + self.below(2) as i32;
+        self.leader_epoch = self.leader_epoch.saturating_add(1 + self.below(2) as i32);
         self.log.assign_epoch(self.leader_epoch);
     }
 
