@@ -149,7 +149,7 @@ impl Audit {
         if !self.settings.config().has_audit_topic {
             return event.to_string();
         }
-        (event["node"], event["time_ms"]) = (self.settings.node_id().into(), self.clock.wall_ms().into());
+        (event["node"], event["time_ms"]) = (self.settings.node_id().0.into(), self.clock.wall_ms().into());
         let mut line = String::new();
         self.queue.send_modify(|queue| {
             (event["sequence"], event["previous"]) = (queue.sequence.into(), queue.previous.take().into());

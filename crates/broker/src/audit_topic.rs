@@ -15,7 +15,7 @@ use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::ProduceRequest;
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use chronik_protocol::types::BrokerId;
+use chronik_protocol::types::{BrokerId, PartitionId};
 use chronik_protocol::validate::validate;
 use chronik_quorum::ControllerHandle;
 use chronik_replication::Acks;
@@ -111,7 +111,7 @@ impl AuditTopicWriter {
         }
         let image = self.controller.image();
         let topic = image.topic_by_id(AUDIT_TOPIC_ID).ok_or("the topic does not exist yet")?;
-        let leader = topic.partition(0).ok_or("the audit log topic has no partition 0")?.leader;
+        let leader = topic.partition(PartitionId(0)).ok_or("the audit log topic has no partition 0")?.leader;
         let (mut batch, now_ms) = (BatchBuilder::new(), self.env.clock.latest_wall_ms());
         events.iter().for_each(|event| batch.push(now_ms, None, Some(event), &[]));
         let batch = batch.build()?;
@@ -129,7 +129,8 @@ impl AuditTopicWriter {
     }
 
     async fn append(&self, topic: &Topic, batch: &Bytes, now_ms: i64) -> Result<(), WriteError> {
-        let partition = self.partitions.open(topic, 0, Partitions::get_leader).await.map_err(ErrorCode::name)?;
+        let partition =
+            self.partitions.open(topic, PartitionId(0), Partitions::get_leader).await.map_err(ErrorCode::name)?;
         let rules = produce_rules(&self.settings.config(), &partition.config(), PRODUCE_VERSION);
         let batch = validate(batch, &rules, now_ms)?;
         let appended = self
@@ -163,7 +164,9 @@ impl AuditTopicWriter {
     /// this broker leads the partition.
     async fn maybe_add_replicas(&self, image: &Image) {
         let (replication_factor, node_id) = (default_replication_factor(image), self.settings.node_id());
-        let Some(metadata) = image.partition(AUDIT_TOPIC_ID, 0).filter(|metadata| metadata.leader == node_id) else {
+        let Some(metadata) =
+            image.partition(AUDIT_TOPIC_ID, PartitionId(0)).filter(|metadata| metadata.leader == node_id)
+        else {
             return;
         };
         if metadata.is_reassigning() || metadata.replicas().len() >= replication_factor {
@@ -173,7 +176,8 @@ impl AuditTopicWriter {
         else {
             return;
         };
-        let partitions = vec![Reassignment { topic: AUDIT_TOPIC.to_owned(), partition: 0, replicas: Some(replicas) }];
+        let partitions =
+            vec![Reassignment { topic: AUDIT_TOPIC.to_owned(), partition: PartitionId(0), replicas: Some(replicas) }];
         let request = AlterPartitionReassignments { partitions, allow_replication_factor_change: true };
         // The error is ignored because the next call retries the reassignment.
         let _ = self.controller.alter_partition_reassignments(request).await;

@@ -31,7 +31,7 @@ const INITIAL_RETRY_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(30);
 /// The later stages skip images in which only groups changed, but at most this many metadata log entries in a row,
 /// because their last image keeps the group state of its time in memory.
-const MAX_SKIPPED_ENTRIES: Offset = 1_024;
+const MAX_SKIPPED_ENTRIES: i64 = 1_024;
 
 /// A kind of metadata change that one task applies. The later stages apply only images that `Roles` has applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl Reconciler {
         groups: Arc<Groups>,
         fetchers: ReplicaFetchers,
     ) -> Arc<Self> {
-        let applied_offsets = [-1; 3].map(watch::Sender::new);
+        let applied_offsets = [Offset::UNKNOWN; 3].map(watch::Sender::new);
         let forwarded = watch::Sender::default();
         Arc::new(Reconciler { controller, settings, partitions, groups, fetchers, applied_offsets, forwarded })
     }

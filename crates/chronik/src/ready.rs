@@ -42,7 +42,7 @@ impl Ready {
         let client_listener = listeners.clone().find(|(listener, _)| !listener.controller);
         let bootstrap = client_listener.map(|(listener, bound)| client_address(listener, bound)).unwrap_or_default();
         let node = ReadyNode {
-            node_id: broker.identity().node_id,
+            node_id: broker.identity().node_id.0,
             pid: std::process::id(),
             bootstrap_server: bootstrap.clone(),
             listeners: listeners.map(|(listener, bound)| (listener.name.clone(), local_address(bound))).collect(),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_metadata::balance::{PartitionReplicas, balance};
 use chronik_metadata::image::BrokerLoad;
+use chronik_protocol::types::BrokerId;
 use clap::Args as ClapArgs;
 use serde_json::{Value, json};
 
@@ -45,7 +46,7 @@ pub async fn run(args: Args) -> Result<(), CliError> {
     let stable_partitions =
         || partitions(&metadata).filter(|(topic, partition)| !planner.is_reassigning(topic, partition.index));
     let to_assignment = |(topic, partition): (&str, &chronik_client::PartitionInfo)| PartitionReplicas {
-        replicas: partition.replicas.clone(),
+        replicas: BrokerId::from_integers(&partition.replicas),
         bytes: sizes.get(&(partition.leader, topic.to_owned(), partition.index)).copied().unwrap_or(0),
     };
     let mut assignments: Vec<_> = stable_partitions().map(to_assignment).collect();
@@ -54,23 +55,24 @@ pub async fn run(args: Args) -> Result<(), CliError> {
     let mut report = Report::new(&["topic", "partition", "from", "to", "bytes", "preferred_leader", "result"]);
     let changed = stable_partitions()
         .zip(assignments)
-        .filter(|((_, partition), assignment)| partition.replicas != assignment.replicas);
+        .filter(|((_, partition), assignment)| assignment.replicas != partition.replicas);
     let changed: Vec<_> = changed.collect();
-    let targets = changed
-        .iter()
-        .map(|((topic, p), assignment)| ((*topic).to_owned(), p.index, Some(assignment.replicas.clone())));
+    let targets = changed.iter().map(|((topic, p), assignment)| {
+        ((*topic).to_owned(), p.index, Some(BrokerId::to_integers(&assignment.replicas)))
+    });
     let failed = if args.dry_run { Vec::new() } else { client.reassign(&targets.collect::<Vec<_>>()).await? };
     for ((topic, partition), assignment) in changed {
         let difference = |ids: &[i32], excluded: &[i32]| -> Vec<i32> {
             ids.iter().copied().filter(|id| !excluded.contains(id)).collect()
         };
-        let from = difference(&partition.replicas, &assignment.replicas);
-        let to = difference(&assignment.replicas, &partition.replicas);
+        let target = BrokerId::to_integers(&assignment.replicas);
+        let from = difference(&partition.replicas, &target);
+        let to = difference(&target, &partition.replicas);
         if let Some((_, _, e)) = failed.iter().find(|(name, index, _)| name == topic && *index == partition.index) {
             report.add_api_error(vec![json!(topic), json!(partition.index)], e);
             continue;
         }
-        let leader = assignment.replicas.first().filter(|first| partition.replicas.first() != Some(*first));
+        let leader = target.first().filter(|first| partition.replicas.first() != Some(*first));
         let result = match (args.dry_run, to.is_empty()) {
             (true, _) => "would be moved",
             (false, true) => "moved",

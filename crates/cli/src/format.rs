@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use chronik_client::FetchedRecord;
 use chronik_protocol::records::Record;
+use chronik_protocol::types::Offset;
 use serde_json::{Map, Value, json};
 
 /// A parsed `--format` string.
@@ -212,7 +213,7 @@ mod tests {
             value: value.map(|v| Bytes::from_static(v.as_bytes())),
         };
         Record {
-            offset: 42,
+            offset: Offset(42),
             timestamp: 1_700_000_000_000,
             attributes: 0,
             key: key.map(|k| Bytes::from_static(k.as_bytes())),

@@ -8,6 +8,7 @@ use chronik_env::real::RealDisk;
 use chronik_metadata::{Image, Record, entry, snapshot};
 use chronik_protocol::batch::HEADER_LEN;
 use chronik_protocol::records;
+use chronik_protocol::types::{LeaderEpoch, Offset};
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::json;
 
@@ -85,7 +86,7 @@ fn log_dir(dir: &Path) -> PathBuf {
 
 /// Decodes a batch into log entries. Each entry is an offset and the metadata records that were committed atomically at
 /// that offset.
-fn decode(batch: &Batch) -> Result<Vec<(i64, Vec<Record>)>, String> {
+fn decode(batch: &Batch) -> Result<Vec<(Offset, Vec<Record>)>, String> {
     let log_records = records::iterate(&batch.header, &batch.bytes.slice(HEADER_LEN..), DECOMPRESSION_LIMITS);
     let mut decoded = Vec::new();
     for record in log_records.map_err(|e| e.to_string())? {
@@ -101,7 +102,7 @@ fn decode(batch: &Batch) -> Result<Vec<(i64, Vec<Record>)>, String> {
 /// Calls `visit` with each batch of the log and its decoded entries, in offset order.
 fn for_each_batch(
     dir: &Path,
-    mut visit: impl FnMut(&Batch, Vec<(i64, Vec<Record>)>) -> Result<(), CliError>,
+    mut visit: impl FnMut(&Batch, Vec<(Offset, Vec<Record>)>) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
     for segment in files::list_segments(dir)? {
         let error_at = |position: u64, reason: String| {
@@ -140,8 +141,8 @@ fn run_dump(args: &Dump, output: Output) -> Result<(), CliError> {
 /// Prints one line for a metadata record, or for an entry without records if `record` is `None`.
 fn print_record(
     out: &mut impl Write,
-    offset: i64,
-    epoch: i32,
+    offset: Offset,
+    epoch: LeaderEpoch,
     record: Option<&Record>,
     output: Output,
 ) -> io::Result<()> {

@@ -7,6 +7,7 @@ use chronik_metadata::error::PlacementError;
 use chronik_metadata::image::BrokerLoad;
 use chronik_metadata::placement::{BrokerCandidate, ReplicaPlacer};
 use chronik_protocol::messages::DescribeLogDirsRequest;
+use chronik_protocol::types::BrokerId;
 use tokio::time::timeout;
 
 use crate::common::NODE_QUERY_TIMEOUT;
@@ -53,7 +54,7 @@ pub async fn placement_candidates(
     let mut candidates = Vec::new();
     for node in client.nodes().await? {
         candidates.push(BrokerCandidate {
-            id: node.id,
+            id: BrokerId(node.id),
             load: loads.get(&node.id).copied().unwrap_or_default(),
             // A fenced node cannot copy data, so a reassignment to it would not complete.
             is_available: !node.is_fenced && !is_drained(client, node.id).await,
@@ -119,7 +120,7 @@ impl ReplicaPlanner {
             let out_of_sync = kept.iter().rposition(|id| !partition.isr.contains(id));
             kept.remove(out_of_sync.unwrap_or(kept.len() - 1));
         }
-        self.placement.place(&kept, replication_factor)
+        self.place(&kept, replication_factor)
     }
 
     /// Returns the target replicas with `node` replaced by another node. Returns `None` if the partition has no replica
@@ -132,6 +133,11 @@ impl ReplicaPlanner {
     ) -> Option<Result<Vec<i32>, PlacementError>> {
         let target = self.target(topic, partition);
         let kept: Vec<_> = target.iter().copied().filter(|id| *id != node).collect();
-        (kept.len() < target.len()).then(|| self.placement.place(&kept, target.len()))
+        (kept.len() < target.len()).then(|| self.place(&kept, target.len()))
+    }
+
+    fn place(&mut self, kept: &[i32], replication_factor: usize) -> Result<Vec<i32>, PlacementError> {
+        let replicas = self.placement.place(&BrokerId::from_integers(kept), replication_factor)?;
+        Ok(BrokerId::to_integers(&replicas))
     }
 }

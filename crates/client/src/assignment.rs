@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use chronik_protocol::messages::consumer_protocol_assignment::TopicPartition;
+use chronik_protocol::messages::consumer_protocol_assignment::TopicPartition as AssignedTopic;
 use chronik_protocol::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use chronik_protocol::{Decodable, Encodable};
 
-use crate::fetch::PartitionId;
+use crate::fetch::TopicPartition;
 use crate::metadata::{str_bytes, topic_name};
 
 /// The version in which subscriptions and assignments are encoded. Every consumer can decode version 0.
@@ -39,13 +39,13 @@ pub(crate) fn decode_subscription(mut bytes: Bytes) -> Option<Vec<String>> {
     Some(subscription.topics.iter().map(|topic| topic.to_string()).collect())
 }
 
-pub(crate) fn encode_assignment(partitions: &[PartitionId]) -> Bytes {
+pub(crate) fn encode_assignment(partitions: &[TopicPartition]) -> Bytes {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for (topic, partition) in partitions {
         topics.entry(topic).or_default().push(*partition);
     }
     let entry = |(topic, partitions): (&str, Vec<i32>)| {
-        TopicPartition::default().with_topic(topic_name(topic)).with_partitions(partitions)
+        AssignedTopic::default().with_topic(topic_name(topic)).with_partitions(partitions)
     };
     encode_with_version(
         &ConsumerProtocolAssignment::default().with_assigned_partitions(topics.into_iter().map(entry).collect()),
@@ -54,7 +54,7 @@ pub(crate) fn encode_assignment(partitions: &[PartitionId]) -> Bytes {
 
 /// Decodes a member's assigned partitions. Empty input is an empty assignment. Returns `None` if the bytes are not a
 /// valid assignment.
-pub(crate) fn decode_assignment(mut bytes: Bytes) -> Option<Vec<PartitionId>> {
+pub(crate) fn decode_assignment(mut bytes: Bytes) -> Option<Vec<TopicPartition>> {
     if bytes.is_empty() {
         return Some(Vec::new());
     }
@@ -76,8 +76,8 @@ fn read_version(bytes: &mut Bytes) -> Option<i16> {
 pub(crate) fn assign_ranges(
     members: &[(String, Vec<String>)],
     partitions: &BTreeMap<String, i32>,
-) -> BTreeMap<String, Vec<PartitionId>> {
-    let mut assignments: BTreeMap<String, Vec<PartitionId>> =
+) -> BTreeMap<String, Vec<TopicPartition>> {
+    let mut assignments: BTreeMap<String, Vec<TopicPartition>> =
         members.iter().map(|(member, _)| (member.clone(), Vec::new())).collect();
     for (topic, count) in partitions {
         let mut subscribers: Vec<&String> =

@@ -17,7 +17,7 @@ use crate::error::{ApiError, ClientError, check_error};
 use crate::metadata::{TopicInfo, topic_name};
 
 /// A topic name and a partition index.
-pub type PartitionId = (String, i32);
+pub type TopicPartition = (String, i32);
 
 /// The backoff between leader lookups for unavailable partitions.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -104,9 +104,9 @@ pub struct Fetcher {
     /// The limits for each Fetch request.
     pub limits: FetchLimits,
     isolation: Isolation,
-    positions: BTreeMap<PartitionId, i64>,
+    positions: BTreeMap<TopicPartition, i64>,
     topics: BTreeMap<String, TopicInfo>,
-    unavailable: BTreeMap<PartitionId, Unavailability>,
+    unavailable: BTreeMap<TopicPartition, Unavailability>,
     /// The time of the last metadata refresh.
     last_refresh: Instant,
 }
@@ -131,7 +131,7 @@ impl Fetcher {
 
     /// Marks a partition as temporarily unavailable, whether or not it has a fetch position. If it is already marked,
     /// only the reason is updated.
-    pub fn mark_unavailable(&mut self, tp: PartitionId, reason: ApiError) {
+    pub fn mark_unavailable(&mut self, tp: TopicPartition, reason: ApiError) {
         let unavailability = self
             .unavailable
             .entry(tp)
@@ -140,7 +140,7 @@ impl Fetcher {
     }
 
     /// Returns the partitions that are temporarily unavailable.
-    pub fn unavailable(&self) -> &BTreeMap<PartitionId, Unavailability> {
+    pub fn unavailable(&self) -> &BTreeMap<TopicPartition, Unavailability> {
         &self.unavailable
     }
 
@@ -151,7 +151,7 @@ impl Fetcher {
     }
 
     /// Returns the next offset to fetch for each assigned partition.
-    pub fn positions(&self) -> &BTreeMap<PartitionId, i64> {
+    pub fn positions(&self) -> &BTreeMap<TopicPartition, i64> {
         &self.positions
     }
 
@@ -196,10 +196,13 @@ impl Fetcher {
 
     /// Groups the partitions to fetch by leader, refreshing metadata as needed. Unavailable partitions are included
     /// only after the retry backoff has elapsed.
-    async fn group_by_leader(&mut self, client: &mut Client) -> Result<BTreeMap<i32, Vec<PartitionId>>, ClientError> {
+    async fn group_by_leader(
+        &mut self,
+        client: &mut Client,
+    ) -> Result<BTreeMap<i32, Vec<TopicPartition>>, ClientError> {
         let should_retry = !self.unavailable.is_empty() && self.last_refresh.elapsed() >= RETRY_BACKOFF;
         let fetchable = self.positions.keys().filter(|tp| should_retry || !self.unavailable.contains_key(*tp));
-        let fetchable: Vec<PartitionId> = fetchable.cloned().collect();
+        let fetchable: Vec<TopicPartition> = fetchable.cloned().collect();
         let mut names: Vec<&str> = fetchable.iter().map(|(topic, _)| topic.as_str()).collect();
         names.dedup();
         names.retain(|name| should_retry || !self.topics.contains_key(*name));
@@ -223,7 +226,7 @@ impl Fetcher {
                 Err(e) => return Err(e),
             }
         }
-        let mut by_leader: BTreeMap<i32, Vec<PartitionId>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
         for tp in fetchable {
             let leader = match (topic_errors.get(&tp.0), self.topics.get(&tp.0)) {
                 (Some(e), _) => Err(e.clone()),
@@ -243,11 +246,11 @@ impl Fetcher {
         &self,
         client: &mut Client,
         leader: i32,
-        partitions: &[PartitionId],
+        partitions: &[TopicPartition],
     ) -> Result<i16, ClientError> {
         let broker = client.broker(leader).await?;
         let max_version = broker.negotiated_version::<FetchRequest>()?;
-        let lacks_topic_id = |(topic, _): &PartitionId| self.topics.get(topic).is_none_or(|info| info.id.is_nil());
+        let lacks_topic_id = |(topic, _): &TopicPartition| self.topics.get(topic).is_none_or(|info| info.id.is_nil());
         let version =
             if partitions.iter().any(lacks_topic_id) { max_version.min(MIN_TOPIC_ID_VERSION - 1) } else { max_version };
         broker.send(&self.build_request(partitions, version), version).await?;
@@ -286,7 +289,7 @@ impl Fetcher {
         Ok(())
     }
 
-    fn build_request(&self, partitions: &[PartitionId], version: i16) -> FetchRequest {
+    fn build_request(&self, partitions: &[TopicPartition], version: i16) -> FetchRequest {
         let mut topics: Vec<FetchTopic> = Vec::new();
         let mut last_topic: Option<&str> = None;
         for tp in partitions {
@@ -378,7 +381,7 @@ fn decode_batches(
             break;
         }
         let batch = bytes.split_to(size);
-        while aborted.last().is_some_and(|a| a.first_offset <= header.last_offset()) {
+        while aborted.last().is_some_and(|a| a.first_offset <= header.last_offset().0) {
             aborted_producers.extend(aborted.pop().map(|a| a.producer_id.0));
         }
         if header.is_control() {
@@ -392,13 +395,13 @@ fn decode_batches(
                     fetched_records.push(FetchedRecord {
                         record,
                         log_append_time,
-                        leader_epoch: header.partition_leader_epoch,
+                        leader_epoch: header.partition_leader_epoch.0,
                         broker,
                     });
                 }
             }
         }
-        *position = (*position).max(header.next_offset());
+        *position = (*position).max(header.next_offset().0);
     }
     Ok(fetched_records)
 }
@@ -412,7 +415,7 @@ mod tests {
 
     /// Builds a batch of two records at `base_offset`. The batch is transactional if a producer ID is given.
     fn batch(base_offset: i64, producer: Option<i64>) -> Bytes {
-        let mut builder = BatchBuilder::new().base_offset(base_offset);
+        let mut builder = BatchBuilder::new().base_offset(base_offset.into());
         if let Some(producer) = producer {
             builder = builder.producer(producer, 0, 0).transactional();
         }
@@ -423,7 +426,7 @@ mod tests {
 
     fn marker(base_offset: i64, producer: i64) -> Bytes {
         let mut builder =
-            BatchBuilder::new().base_offset(base_offset).producer(producer, 0, -1).transactional().control();
+            BatchBuilder::new().base_offset(base_offset.into()).producer(producer, 0, -1).transactional().control();
         builder.push(0, Some(&[0, 0, 0, 0]), Some(&[0; 6]), &[]);
         builder.build().expect("the control batch should encode")
     }
@@ -434,7 +437,7 @@ mod tests {
         });
         let fetched_records =
             decode_batches(bytes.concat().into(), position, aborted.collect(), 1).expect("the batches should decode");
-        fetched_records.iter().map(|record| record.offset).collect()
+        fetched_records.iter().map(|record| record.offset.0).collect()
     }
 
     #[test]

@@ -17,7 +17,7 @@ use chronik_protocol::messages::{
 use crate::assignment::decode_assignment;
 use crate::client::Client;
 use crate::error::{ApiError, ClientError, check_error};
-use crate::fetch::PartitionId;
+use crate::fetch::TopicPartition;
 use crate::metadata::{str_bytes, topic_name};
 
 /// One group in a ListGroups response.
@@ -68,9 +68,9 @@ pub struct MemberDescription {
     /// The host that the member connected from.
     pub host: String,
     /// The partitions currently assigned to the member.
-    pub assignment: Vec<PartitionId>,
+    pub assignment: Vec<TopicPartition>,
     /// The member epoch and the member's target assignment (KIP-848), or `None` in a classic group.
-    pub target: Option<(i32, Vec<PartitionId>)>,
+    pub target: Option<(i32, Vec<TopicPartition>)>,
 }
 
 /// A group's committed offset for one partition.
@@ -188,7 +188,7 @@ impl Client {
     pub async fn committed_offsets(
         &mut self,
         group: &str,
-        partitions: Option<&[PartitionId]>,
+        partitions: Option<&[TopicPartition]>,
     ) -> Result<Vec<CommittedOffset>, ClientError> {
         let by_topic = partitions.map(group_by_topic);
         let coordinator = self.coordinator(group).await?;
@@ -318,7 +318,7 @@ impl Client {
     pub async fn delete_offsets(
         &mut self,
         group: &str,
-        partitions: &[PartitionId],
+        partitions: &[TopicPartition],
     ) -> Result<Vec<PartitionResult>, ClientError> {
         let coordinator = self.coordinator(group).await?;
         let entry = |(topic, partitions): (String, Vec<i32>)| {
@@ -343,12 +343,12 @@ impl Client {
     }
 }
 
-fn assigned_partitions(assignment: Assignment) -> Vec<PartitionId> {
+fn assigned_partitions(assignment: Assignment) -> Vec<TopicPartition> {
     let topics = assignment.topic_partitions.into_iter();
     topics.flat_map(|t| t.partitions.into_iter().map(move |p| (t.topic_name.to_string(), p))).collect()
 }
 
-fn group_by_topic(partitions: &[PartitionId]) -> BTreeMap<String, Vec<i32>> {
+fn group_by_topic(partitions: &[TopicPartition]) -> BTreeMap<String, Vec<i32>> {
     let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for (topic, partition) in partitions {
         topics.entry(topic.clone()).or_default().push(*partition);

@@ -59,7 +59,7 @@ pub use cluster::{NodeInfo, Quorum, QuorumMember};
 pub use configs::{ConfigChange, ConfigEntry, Resource, ResourceType};
 pub use connection::{CallError, Connection};
 pub use error::{ApiError, ClientError};
-pub use fetch::{FetchLimits, FetchedPartition, FetchedRecord, Fetcher, Isolation, PartitionId, Unavailability};
+pub use fetch::{FetchLimits, FetchedPartition, FetchedRecord, Fetcher, Isolation, TopicPartition, Unavailability};
 pub use groups::{CommittedOffset, GroupDescription, ListedGroup, MemberDescription, PartitionResult};
 pub use member::{GroupMember, GroupOptions};
 pub use metadata::{BrokerInfo, Metadata, PartitionInfo, TopicInfo};

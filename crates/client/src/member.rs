@@ -17,7 +17,7 @@ use crate::assignment::{
 };
 use crate::client::Client;
 use crate::error::{ApiError, ClientError, check_error};
-use crate::fetch::PartitionId;
+use crate::fetch::TopicPartition;
 use crate::groups::PartitionResult;
 use crate::metadata::str_bytes;
 
@@ -64,7 +64,7 @@ pub struct GroupMember {
     /// The member ID. Empty until the coordinator assigns one.
     member_id: String,
     generation: i32,
-    assignment: Vec<PartitionId>,
+    assignment: Vec<TopicPartition>,
     /// The partition count of each topic when this member, as group leader, computed the assignment. `None` if it is
     /// not the leader.
     partition_counts: Option<BTreeMap<String, i32>>,
@@ -91,7 +91,7 @@ impl GroupMember {
     }
 
     /// Returns the partitions assigned in the last successful join.
-    pub fn assignment(&self) -> &[PartitionId] {
+    pub fn assignment(&self) -> &[TopicPartition] {
         &self.assignment
     }
 
@@ -142,7 +142,7 @@ impl GroupMember {
         }
     }
 
-    async fn join_and_sync(&mut self, client: &mut Client) -> Result<Vec<PartitionId>, ClientError> {
+    async fn join_and_sync(&mut self, client: &mut Client) -> Result<Vec<TopicPartition>, ClientError> {
         let coordinator = client.coordinator(&self.options.group).await?;
         let joined = self.send_join_group(client, coordinator).await?;
         self.member_id = joined.member_id.to_string();
@@ -151,7 +151,7 @@ impl GroupMember {
         self.partition_counts = None;
         let member_assignments =
             if joined.leader == joined.member_id { self.assign(client, &joined).await? } else { BTreeMap::new() };
-        let entry = |(member, partitions): (String, Vec<PartitionId>)| {
+        let entry = |(member, partitions): (String, Vec<TopicPartition>)| {
             SyncGroupRequestAssignment::default()
                 .with_member_id(str_bytes(&member))
                 .with_assignment(encode_assignment(&partitions))
@@ -265,7 +265,7 @@ impl GroupMember {
         &mut self,
         client: &mut Client,
         joined: &JoinGroupResponse,
-    ) -> Result<BTreeMap<String, Vec<PartitionId>>, ClientError> {
+    ) -> Result<BTreeMap<String, Vec<TopicPartition>>, ClientError> {
         let subscription = |metadata: &bytes::Bytes| decode_subscription(metadata.clone()).unwrap_or_default();
         let members: Vec<(String, Vec<String>)> =
             joined.members.iter().map(|m| (m.member_id.to_string(), subscription(&m.metadata))).collect();

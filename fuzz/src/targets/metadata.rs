@@ -7,6 +7,7 @@ use chronik_metadata::record::{
     TopicPartitions, TopicRecord, UnregisterBroker,
 };
 use chronik_metadata::{Image, Record, entry, snapshot};
+use chronik_protocol::types::{LeaderEpoch, Offset};
 
 use super::split_control;
 use crate::budget;
@@ -49,7 +50,7 @@ fn check_record(bytes: &[u8]) {
         let encoded = record.encode();
         assert_eq!(encoded.len(), record.encoded_len());
         assert_eq!(Record::decode(&encoded).as_ref(), Ok(&record));
-        Image::default().apply(0, 0, &[record]);
+        Image::default().apply(Offset(0), LeaderEpoch(0), &[record]);
     });
 }
 
@@ -63,7 +64,7 @@ fn check_entry(bytes: &[u8]) {
         let encoded = encode_entry(&records);
         assert_eq!(encoded.len(), entry::encoded_len(&records));
         assert_eq!(entry::decode(&encoded).as_ref(), Ok(&records));
-        Image::default().apply(0, 0, &records);
+        Image::default().apply(Offset(0), LeaderEpoch(0), &records);
     });
 }
 
@@ -220,8 +221,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     // After each record, add two seed inputs: a snapshot of the metadata image so far, and the raw records so far.
     let mut image = Image::default();
     let mut sequence = vec![SNAPSHOT | FIX_HEADER, 5, 1];
-    for (offset, record) in (0..).zip(&records) {
-        image.apply(offset, 1, std::slice::from_ref(record));
+    for (offset, record) in Offset(0).onward().zip(&records) {
+        image.apply(offset, LeaderEpoch(1), std::slice::from_ref(record));
         seeds.push([&[SNAPSHOT], &snapshot::encode(&image)[..]].concat());
         let bytes = record.encode();
         sequence.push(bytes.len() as u8);

@@ -16,6 +16,7 @@ use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_env::task::{Job, Tasks};
 use chronik_metadata::record::{FeatureLevel, ProducerIds, QuorumMember};
 use chronik_metadata::{Image, Record, snapshot};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_quorum::log::raft::{OutgoingMessage, Peers};
 use chronik_quorum::{LocalLog, LocalOptions, MetadataLog, OpenError, OpenedLog, Proposal, log::local};
 use chronik_storage::LastShutdown;
@@ -100,7 +101,7 @@ struct Baseline {
     disk: SimDisk,
     log: PathBuf,
     log_contents: Vec<u8>,
-    end: i64,
+    end: Offset,
 }
 
 fn runtime() -> Runtime {
@@ -118,7 +119,11 @@ fn records() -> Vec<Record> {
 }
 
 /// Opens the log as a standalone node. Returns `None` if the log belongs to a quorum.
-async fn open(disk: &SimDisk, shutdown: LastShutdown, recovery_point: i64) -> Result<Option<Arc<LocalLog>>, OpenError> {
+async fn open(
+    disk: &SimDisk,
+    shutdown: LastShutdown,
+    recovery_point: Offset,
+) -> Result<Option<Arc<LocalLog>>, OpenError> {
     let env = Env {
         clock: Arc::new(FixedClock),
         random: Random::from_seed(1),
@@ -128,11 +133,11 @@ async fn open(disk: &SimDisk, shutdown: LastShutdown, recovery_point: i64) -> Re
     };
     let options = LocalOptions { recovery_point, segment_bytes: 16 * 1024, ..LocalOptions::new(shutdown) };
     let opened = OpenedLog::open(&env, PathBuf::from(DATA_DIR), options).await?;
-    Ok((!opened.had_quorum()).then(|| opened.run_standalone(1, Arc::new(NoPeers))))
+    Ok((!opened.had_quorum()).then(|| opened.run_standalone(BrokerId(1), Arc::new(NoPeers))))
 }
 
 /// Commits one entry and returns its offset.
-async fn commit(log: &LocalLog, records: Vec<Record>) -> i64 {
+async fn commit(log: &LocalLog, records: Vec<Record>) -> Offset {
     let (epoch, mut image) = (log.leader().epoch, Image::clone(&log.image()));
     let offset = image.offset() + 1;
     image.apply(offset, epoch, &records);
@@ -148,11 +153,11 @@ impl Baseline {
             .and_then(|()| disk.sync_dir(Path::new("/")))
             .expect("disk I/O succeeds");
         let end = runtime().block_on(async {
-            let log = open(&disk, LastShutdown::Clean, 0)
+            let log = open(&disk, LastShutdown::Clean, Offset(0))
                 .await
                 .expect("a new log can be opened")
                 .expect("a new log has no quorum members");
-            let mut last = -1;
+            let mut last = Offset::UNKNOWN;
             for records in records().chunks(3) {
                 last = commit(&log, records.to_vec()).await;
             }
@@ -179,7 +184,8 @@ pub(super) fn run(input: &[u8]) {
         let bytes = if mode & FIX_CHECKSUMS == 0 { contents.to_vec() } else { metadata::build_snapshot(contents) };
         // Derive the file name from the snapshot header, so that a name mismatch does not reject the contents.
         let header = snapshot::decode_header(&bytes).ok();
-        let (end, epoch) = header.map_or((end.into(), 1), |h| (h.last_offset.saturating_add(1), h.epoch));
+        let (end, epoch) =
+            header.map_or((Offset(end.into()), LeaderEpoch(1)), |h| (h.last_offset.saturating_add(1), h.epoch));
         let path = dir().join(format!("{end:020}-{epoch:010}.checkpoint"));
         replace_file(&disk, &path, &bytes).expect("disk I/O succeeds");
     } else {
@@ -190,14 +196,14 @@ pub(super) fn run(input: &[u8]) {
         replace_file(&disk, &baseline.log, &bytes).expect("disk I/O succeeds");
     }
     let shutdown = if mode & UNCLEAN == 0 { LastShutdown::Clean } else { LastShutdown::Unclean };
-    let recovery_point = if mode & DURABLE == 0 { 0 } else { baseline.end };
+    let recovery_point = if mode & DURABLE == 0 { Offset(0) } else { baseline.end };
     let runtime = runtime();
     budget::proportional(contents.len(), PER_BYTE, FIXED, || {
         runtime.block_on(exercise(&disk, shutdown, recovery_point))
     });
 }
 
-async fn exercise(disk: &SimDisk, shutdown: LastShutdown, recovery_point: i64) {
+async fn exercise(disk: &SimDisk, shutdown: LastShutdown, recovery_point: Offset) {
     let log = match open(disk, shutdown, recovery_point).await {
         Ok(Some(log)) => log,
         Ok(None) => return,
@@ -224,7 +230,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let log = [0, UNCLEAN, UNCLEAN | FIX_CHECKSUMS, FIX_CHECKSUMS, UNCLEAN | DURABLE | FIX_CHECKSUMS]
         .map(|mode| [&[mode, 0], &contents[..]].concat());
     let mut image = Image::default();
-    image.apply(baseline().end - 1, 1, &records());
+    image.apply(baseline().end - 1, LeaderEpoch(1), &records());
     let snapshots = [0, UNCLEAN].map(|mode| [&[SNAPSHOT | mode, 0], &snapshot::encode(&image)[..]].concat());
     let mut sequence = vec![SNAPSHOT | FIX_CHECKSUMS, 0, 5, 1];
     for record in records() {

@@ -3,6 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 use chronik_protocol::peer::{self, Chunk, PeerRequest, PeerRequestType};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_quorum::membership::{self, DiscoveryInfo, QuorumView};
 
 use super::split_control;
@@ -61,7 +62,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let requests = [PeerRequestType::Discovery, PeerRequestType::Raft, PeerRequestType::Controller]
         .map(|kind| [b"\0", &request(kind).encode()[4..]].concat());
     let info = DiscoveryInfo {
-        node_id: 1,
+        node_id: BrokerId(1),
         directory_id: chronik_protocol::Uuid::from_u128(5),
         incarnation_id: chronik_protocol::Uuid::from_u128(6),
         address: ("host".to_owned(), 9092),
@@ -69,12 +70,12 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         controller: Some(("host".to_owned(), 9092)),
         visible_nodes: [chronik_protocol::Uuid::from_u128(5)].into(),
         quorum: Some(QuorumView {
-            epoch: 3,
-            offset: 42,
+            epoch: LeaderEpoch(3),
+            offset: Offset(42),
             members: [1, 7].into(),
             own_id: Some(7),
             voter_addresses: vec![("host".to_owned(), 9092)],
-            min_log_ends: vec![(chronik_protocol::Uuid::from_u128(5), 7)],
+            min_log_ends: vec![(chronik_protocol::Uuid::from_u128(5), Offset(7))],
         }),
         is_copy: false,
     };

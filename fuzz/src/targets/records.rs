@@ -8,6 +8,7 @@ use chronik_protocol::batch::{self, BatchHeader, Compression, HEADER_LEN, LOG_OV
 use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::compression;
 use chronik_protocol::records::{self, Limits, Record, RecordMeta};
+use chronik_protocol::types::LeaderEpoch;
 use chronik_protocol::validate::{ProduceRules, TimestampType, TopicCompression, ValidatedBatch, validate};
 
 use super::split_control;
@@ -183,7 +184,7 @@ pub(super) fn batches() -> Vec<Vec<u8>> {
     let mut batches: Vec<Vec<u8>> =
         CODECS.iter().map(|&codec| batch_of(BatchBuilder::new().compression(codec, None))).collect();
     batches.push(batch_of(BatchBuilder::new().producer(4000, 1, i32::MAX - 1)));
-    batches.push(batch_of(BatchBuilder::new().log_append_time(NOW_MS).leader_epoch(5)));
+    batches.push(batch_of(BatchBuilder::new().log_append_time(NOW_MS).leader_epoch(LeaderEpoch(5))));
     batches
 }
 

@@ -15,6 +15,7 @@ use chronik_env::fs::{Disk, replace_file};
 use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::batch::{self, BatchHeader, HEADER_LEN};
 use chronik_protocol::builder::BatchBuilder;
+use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId};
 use chronik_storage::compaction::CompactionOptions;
 use chronik_storage::unclean::{self, UncleanPartitions};
 use chronik_storage::{
@@ -62,8 +63,10 @@ pub(super) fn run(input: &[u8]) {
         if baseline.is_checkpoint(name) {
             return check_checkpoint(&disk, &path);
         }
-        let checkpointed =
-            CheckpointedOffsets { log_start_offset: log_start.into(), recovery_point: recovery_point.into() };
+        let checkpointed = CheckpointedOffsets {
+            log_start_offset: Offset(log_start.into()),
+            recovery_point: Offset(recovery_point.into()),
+        };
         let shutdown = if mode & UNCLEAN == 0 { LastShutdown::Clean } else { LastShutdown::Unclean };
         // Recovery trusts its list of corrupt ranges (`damaged-ranges`) if the file's checksum is valid, even if the
         // fuzzer made up the ranges.
@@ -92,8 +95,8 @@ fn check_unclean_partitions(disk: &SimDisk) {
     let mut file =
         UncleanPartitions::create(Arc::new(disk.clone()), dir, partitions.clone()).expect("disk I/O succeeds");
     assert_eq!(read().as_ref(), Some(&partitions));
-    file.mark(TOPIC_ID, 3).expect("disk I/O succeeds");
-    partitions.insert((TOPIC_ID, 3));
+    file.mark(TOPIC_ID, PartitionId(3)).expect("disk I/O succeeds");
+    partitions.insert((TOPIC_ID, PartitionId(3)));
     assert_eq!(read(), Some(partitions));
 }
 
@@ -132,7 +135,7 @@ fn check_log(
     let (log_start, end) = (log.log_start_offset(), log.log_end_offset());
     drop(log);
     for (shutdown, recovery_point) in
-        [(LastShutdown::Clean, end), (LastShutdown::Unclean, end), (LastShutdown::Unclean, 0)]
+        [(LastShutdown::Clean, end), (LastShutdown::Unclean, end), (LastShutdown::Unclean, Offset(0))]
     {
         let checkpointed = CheckpointedOffsets { log_start_offset: log_start, recovery_point };
         let mut log = open(disk, checkpointed, shutdown).expect("a cleanly closed log can be reopened");
@@ -176,7 +179,7 @@ fn read_all(log: &Log, all_checked: bool) {
 }
 
 /// Validates the batches returned by a read at `from`, and returns the offset that follows them.
-fn check_batches(bytes: &Bytes, from: i64, end: i64, checked: bool) -> i64 {
+fn check_batches(bytes: &Bytes, from: Offset, end: Offset, checked: bool) -> Offset {
     let (mut rest, mut next) = (&bytes[..], None);
     while !rest.is_empty() {
         let header = BatchHeader::parse(rest).expect("reads return complete batches");
@@ -209,14 +212,14 @@ fn check_lookups(log: &Log) {
         );
     }
     for epoch in [-1, 0, 1, 5, i32::MAX] {
-        let (found_epoch, offset) = log.end_offset_for_epoch(epoch);
+        let (found_epoch, offset) = log.end_offset_for_epoch(LeaderEpoch(epoch));
         assert!(found_epoch <= epoch.max(-1) && offset <= range.end);
     }
     check_out_of_range(&reader, range.end);
 }
 
-fn check_out_of_range(reader: &LogReader, end: i64) {
-    for offset in [-1, end + 1, i64::MAX] {
+fn check_out_of_range(reader: &LogReader, end: Offset) {
+    for offset in [Offset(-1), end + 1, Offset::MAX] {
         assert!(
             matches!(reader.read(offset, 512, true, end), Err(ReadError::OutOfRange { .. })),
             "a read at offset {offset} must be out of range"
@@ -244,7 +247,8 @@ fn modify_log(log: &mut Log, mode: u8) {
         log.apply_retention(NOW_MS, log.log_end_offset()).expect("disk I/O succeeds");
     }
     if mode & COMPACT != 0 {
-        let plan = log.plan_compaction(0, log.log_end_offset(), compaction(), NOW_MS).expect("disk I/O succeeds");
+        let plan =
+            log.plan_compaction(Offset(0), log.log_end_offset(), compaction(), NOW_MS).expect("disk I/O succeeds");
         // The result is ignored because corruption can abort the compaction.
         _ = plan.map(|plan| plan.run(&|| true, |rewritten| log.replace_segments(rewritten)));
     }
@@ -257,7 +261,7 @@ fn compaction() -> CompactionOptions {
         min_compaction_lag_ms: 0,
         max_compaction_lag_ms: i64::MAX,
         delete_retention_ms: 0,
-        removal_offset: i64::MAX,
+        removal_offset: Offset::MAX,
         checks_tombstones: false,
         dedupe_buffer_bytes: 1 << 10,
         min_free_bytes: 0,
@@ -267,10 +271,12 @@ fn compaction() -> CompactionOptions {
 
 /// Appends an idempotent producer's batch as a leader would, flushes it and reads it back. Returns its offset and
 /// bytes.
-fn append(log: &mut Log) -> (i64, Bytes) {
+fn append(log: &mut Log) -> (Offset, Bytes) {
     let offset = log.log_end_offset();
-    let mut builder =
-        BatchBuilder::new().base_offset(offset).leader_epoch(log.latest_epoch().max(0)).producer(4242, 0, 0);
+    let mut builder = BatchBuilder::new()
+        .base_offset(offset)
+        .leader_epoch(log.latest_epoch().max(LeaderEpoch(0)))
+        .producer(4242, 0, 0);
     builder.push(NOW_MS, Some(b"key"), Some(b"value"), &[]);
     let bytes = builder.build().expect("one record fits in a batch");
     let header = BatchHeader::parse(&bytes).expect("a batch has a header");

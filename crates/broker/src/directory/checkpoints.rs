@@ -81,7 +81,7 @@ impl Checkpoints {
     pub(crate) fn get(&self, topic: &str, index: PartitionId) -> CheckpointedOffsets {
         let name = (topic.to_owned(), index);
         let entries = self.entries.lock();
-        let offset_in = |offsets: &OffsetsByPartition| offsets.get(&name).copied().unwrap_or(0);
+        let offset_in = |offsets: &OffsetsByPartition| offsets.get(&name).copied().unwrap_or(Offset(0));
         CheckpointedOffsets {
             log_start_offset: offset_in(&entries.log_start),
             recovery_point: offset_in(&entries.recovery_point),
@@ -106,7 +106,7 @@ impl Checkpoints {
     /// Returns the checkpointed high watermark of a partition, or 0 if there is no entry. After a crash it can exceed
     /// the log end offset.
     pub(crate) fn high_watermark(&self, topic: &str, index: PartitionId) -> Offset {
-        self.entries.lock().high_watermark.get(&(topic.to_owned(), index)).copied().unwrap_or(0)
+        self.entries.lock().high_watermark.get(&(topic.to_owned(), index)).copied().unwrap_or(Offset(0))
     }
 
     /// Sets a partition's high watermark. The next [`Checkpoints::write`] persists it.
@@ -118,7 +118,7 @@ impl Checkpoints {
 
     /// Returns the offset at which compaction of a partition resumes, or 0 if it has never been compacted.
     pub(crate) fn first_dirty_offset(&self, topic: &str, index: PartitionId) -> Offset {
-        self.entries.lock().first_dirty.get(&(topic.to_owned(), index)).copied().unwrap_or(0)
+        self.entries.lock().first_dirty.get(&(topic.to_owned(), index)).copied().unwrap_or(Offset(0))
     }
 
     /// Sets the offset at which compaction of a partition resumes. The next [`Checkpoints::write`] persists it.
@@ -246,14 +246,14 @@ pub(crate) mod tests {
         replace_file(&disk, &Path::new(DIR).join("replication-offset-checkpoint"), kafka_checkpoint)
             .expect("the file is written");
         let checkpoints = Checkpoints::open(dir.clone()).expect("the checkpoints load");
-        assert_eq!([0, 1, 2].map(|index| checkpoints.high_watermark("events", index)), [1042, 7, 0]);
+        assert_eq!([0, 1, 2].map(|index| checkpoints.high_watermark("events", PartitionId(index))), [1042, 7, 0]);
 
-        checkpoints.set_high_watermark("events", 1, 8);
-        checkpoints.remove("events", 0);
+        checkpoints.set_high_watermark("events", PartitionId(1), Offset(8));
+        checkpoints.remove("events", PartitionId(0));
         checkpoints.write().expect("the checkpoints are written");
         assert_eq!(high_watermarks(&disk), "0\n2\n__consumer_offsets 49 0\nevents 1 8\n# crc32c 044616b1\n");
         let reopened = Checkpoints::open(dir).expect("the checkpoints load");
-        assert_eq!([0, 1].map(|index| reopened.high_watermark("events", index)), [0, 8]);
+        assert_eq!([0, 1].map(|index| reopened.high_watermark("events", PartitionId(index))), [0, 8]);
     }
 
     #[test]
@@ -265,14 +265,14 @@ pub(crate) mod tests {
             let dir = data_dir(&disk);
             let open = || Checkpoints::open(dir.clone()).expect("the checkpoints load");
             assert_eq!(
-                open().high_watermark("events", 0),
+                open().high_watermark("events", PartitionId(0)),
                 0,
                 "the high watermark should be 0 if the checkpoint file is missing"
             );
             replace_file(&disk, &Path::new(DIR).join("replication-offset-checkpoint"), contents)
                 .expect("the file is written");
             let checkpoints = open();
-            assert_eq!(checkpoints.high_watermark("events", 0), 0, "{contents:?}");
+            assert_eq!(checkpoints.high_watermark("events", PartitionId(0)), 0, "{contents:?}");
             checkpoints.write().expect("the checkpoints are written");
             assert_eq!(
                 high_watermarks(&disk),
@@ -284,7 +284,7 @@ pub(crate) mod tests {
 
     #[test]
     fn lost_recovery_points_make_every_partition_unclean() {
-        let key = PartitionKey { topic_id: TopicId::from_u128(7), index: 0 };
+        let key = PartitionKey { topic_id: TopicId::from_u128(7), index: PartitionId(0) };
         let path = Path::new(DIR).join(checkpoint::RECOVERY_POINT);
         for (damage, expected) in
             [("none", LastShutdown::Clean), ("flipped", LastShutdown::Unclean), ("deleted", LastShutdown::Unclean)]
@@ -292,7 +292,7 @@ pub(crate) mod tests {
             let disk = SimDisk::new(1);
             let dir = data_dir(&disk);
             let checkpoints = Checkpoints::open(dir.clone()).expect("the checkpoints load");
-            checkpoints.set_offsets("events", 0, 40, 0);
+            checkpoints.set_offsets("events", PartitionId(0), Offset(40), Offset(0));
             checkpoints.write().expect("the checkpoints are written");
             dir.unclean().finish_recovery(BTreeSet::new()).and_then(|()| dir.mark_clean(-1)).expect("the disk works");
             let disk = disk.image(CrashMode::KeepAll, 1);
@@ -305,7 +305,7 @@ pub(crate) mod tests {
             let dir = data_dir(&disk);
             let checkpoints = Checkpoints::open(dir.clone()).expect("the checkpoints load");
             assert_eq!((dir.last_shutdown(), dir.unclean().start_mode(key)), (expected, expected), "{damage}");
-            assert_eq!(checkpoints.get("events", 0).recovery_point, if damage == "none" { 40 } else { 0 });
+            assert_eq!(checkpoints.get("events", PartitionId(0)).recovery_point, if damage == "none" { 40 } else { 0 });
             checkpoints.write().expect("the checkpoints are written");
             let crashed = data_dir(&disk.image(CrashMode::KeepNone, 1));
             assert_eq!(crashed.unclean().start_mode(key), expected, "{damage}, after a crash during startup");

@@ -117,9 +117,9 @@ pub enum DataDirError {
         /// Path of the data directory.
         dir: String,
         /// The node ID in `meta.properties`.
-        found: i32,
+        found: BrokerId,
         /// The configured `node.id`.
-        configured: i32,
+        configured: BrokerId,
     },
     /// A file system operation failed.
     #[error("data directory {dir}: {source}")]
@@ -137,7 +137,7 @@ pub struct Identity {
     /// ID of the cluster that the directory belongs to.
     pub cluster_id: String,
     /// Node ID, or -1 until the cluster has assigned one.
-    pub node_id: i32,
+    pub node_id: BrokerId,
     /// Random ID that distinguishes this directory from any other with the same node ID (KIP-858).
     pub directory_id: Uuid,
 }
@@ -168,7 +168,7 @@ impl DataDir {
     pub(crate) fn open(
         env: Env,
         path: &Path,
-        (node_id, is_configured): (i32, bool),
+        (node_id, is_configured): (BrokerId, bool),
         cluster_id: Option<&str>,
     ) -> Result<Self, DataDirError> {
         let dir = path.display().to_string();
@@ -188,7 +188,7 @@ impl DataDir {
                     });
                 }
                 match found.node_id {
-                    -1 if is_configured => {
+                    BrokerId::NONE if is_configured => {
                         let identity = Identity { node_id, ..found };
                         write_identity(&*env.disk, path, &identity).map_err(io)?;
                         (identity, format)
@@ -251,7 +251,7 @@ impl DataDir {
     }
 
     /// Writes the cluster ID and node ID to `meta.properties` when this node joins or bootstraps a cluster.
-    pub(crate) fn join_cluster(&self, cluster_id: &str, node_id: i32) -> Result<(), DataDirError> {
+    pub(crate) fn join_cluster(&self, cluster_id: &str, node_id: BrokerId) -> Result<(), DataDirError> {
         let identity = Identity { cluster_id: cluster_id.to_owned(), node_id, ..Identity::clone(&self.identity()) };
         let io = |source| DataDirError::Io { dir: self.path.display().to_string(), source };
         write_identity(&*self.env.disk, &self.path, &identity).map_err(io)?;
@@ -463,7 +463,7 @@ fn is_valid_cluster_id(text: &str) -> bool {
         && !text.contains(|c: char| c == '\\' || c.is_control())
 }
 
-fn initialize(env: &Env, path: &Path, node_id: i32, cluster_id: Option<&str>) -> Result<Identity, DataDirError> {
+fn initialize(env: &Env, path: &Path, node_id: BrokerId, cluster_id: Option<&str>) -> Result<Identity, DataDirError> {
     let dir = path.display().to_string();
     let io = |source| DataDirError::Io { dir: dir.clone(), source };
     // A directory with unknown entries is refused, because the path may be mistyped or may contain another

@@ -175,9 +175,9 @@ mod tests {
     #[test]
     fn directory_names_are_split_at_the_last_dash() {
         let split = |name| parse_dir_name(name).map(|(t, i)| (t.as_str().to_owned(), i));
-        assert_eq!(split("a-b-3"), Some(("a-b".into(), 3)));
-        assert_eq!(split("t-0"), Some(("t".into(), 0)));
-        assert_eq!(split("x-delete-0"), Some(("x-delete".into(), 0)));
+        assert_eq!(split("a-b-3"), Some(("a-b".into(), PartitionId(3))));
+        assert_eq!(split("t-0"), Some(("t".into(), PartitionId(0))));
+        assert_eq!(split("x-delete-0"), Some(("x-delete".into(), PartitionId(0))));
         for other in [
             "t",
             "t-",

@@ -15,7 +15,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use chronik_protocol::types::{Offset, PartitionId, TopicId, TopicName};
+use chronik_protocol::types::{Offset, TopicId, TopicName};
 use chronik_storage::checkpoint::{self, Offsets};
 use chronik_storage::partition_metadata::{decode_id, encode_id};
 use chronik_storage::{CheckpointedOffsets, OpenError};
@@ -80,8 +80,9 @@ impl Strays {
                 let dir = self.root().join(id);
                 let [recovery_points, log_starts, high_watermarks] = self.read_checkpoints(&dir);
                 for (topic, index) in disk.names(&dir)?.iter().filter_map(|name| parse_dir_name(name)) {
-                    let offset_in =
-                        |offsets: &Offsets| offsets.get(&(topic.as_str().to_owned(), index)).copied().unwrap_or(0);
+                    let offset_in = |offsets: &Offsets| {
+                        offsets.get(&(topic.as_str().to_owned(), index)).copied().unwrap_or(Offset(0))
+                    };
                     let checkpointed = CheckpointedOffsets {
                         log_start_offset: offset_in(&log_starts),
                         recovery_point: offset_in(&recovery_points),
@@ -134,16 +135,11 @@ impl Strays {
     ///
     /// Returns a message for the client if no stray topic matches, if `id` is empty and several match, or if
     /// `num_partitions` is too small to include all stray partitions.
-    pub(crate) fn find_topic(
-        &self,
-        name: &str,
-        id: &str,
-        num_partitions: i32,
-    ) -> Result<(TopicId, PartitionId), String> {
+    pub(crate) fn find_topic(&self, name: &str, id: &str, num_partitions: i32) -> Result<(TopicId, i32), String> {
         let mut topics = BTreeMap::new();
         for (key, _) in self.partitions.lock().iter().filter(|(_, stray)| stray.topic.as_str() == name) {
             // Keys are sorted by partition index, so the highest index is inserted last.
-            topics.insert(key.topic_id, key.index.saturating_add(1));
+            topics.insert(key.topic_id, key.index.0.saturating_add(1));
         }
         let ids = topics.keys().copied().map(encode_id).collect::<Vec<_>>().join(", ");
         let found = match (id, topics.len()) {
@@ -266,6 +262,7 @@ impl Strays {
 mod tests {
     use chronik_env::fs::Disk;
     use chronik_env::sim_disk::SimDisk;
+    use chronik_protocol::types::PartitionId;
 
     use super::*;
     use crate::directory::checkpoints::tests::data_dir;
@@ -275,17 +272,17 @@ mod tests {
         let disk = SimDisk::new(1);
         let dir = data_dir(&disk);
         let strays = Strays::new(dir.clone());
-        let key = PartitionKey { topic_id: TopicId::from_u128(7), index: 3 };
+        let key = PartitionKey { topic_id: TopicId::from_u128(7), index: PartitionId(3) };
         let topic = TopicName::new("events").expect("the topic name is valid");
-        let checkpointed = CheckpointedOffsets { log_start_offset: 5, recovery_point: 9 };
+        let checkpointed = CheckpointedOffsets { log_start_offset: Offset(5), recovery_point: Offset(9) };
         disk.create_dir(&dir.path().join("events-3")).expect("the directory is created");
-        let stray = [Stray { key, topic, checkpointed, high_watermark: 8 }];
+        let stray = [Stray { key, topic, checkpointed, high_watermark: Offset(8) }];
         strays.prepare(&stray).expect("the stray directory is prepared");
         assert!(strays.set_aside(&stray).is_empty());
 
         let found = Strays::new(dir);
         found.load().expect("the stray partitions load");
         let loaded = found.all().iter().map(|stray| (stray.checkpointed, stray.high_watermark)).collect::<Vec<_>>();
-        assert_eq!(loaded, [(checkpointed, 8)]);
+        assert_eq!(loaded, [(checkpointed, Offset(8))]);
     }
 }

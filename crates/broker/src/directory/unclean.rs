@@ -117,18 +117,18 @@ mod tests {
     use std::path::Path;
 
     use chronik_env::sim_disk::{CrashMode, SimDisk};
-    use chronik_protocol::types::TopicId;
+    use chronik_protocol::types::{PartitionId, TopicId};
 
     use super::*;
 
     const DIR: &str = "/data";
 
     fn key(index: i32) -> PartitionKey {
-        PartitionKey { topic_id: TopicId::from_u128(7), index }
+        PartitionKey { topic_id: TopicId::from_u128(7), index: PartitionId(index) }
     }
 
-    fn name(index: i32) -> (TopicId, i32) {
-        (key(index).topic_id, index)
+    fn name(index: i32) -> (TopicId, PartitionId) {
+        (key(index).topic_id, PartitionId(index))
     }
 
     fn disk() -> SimDisk {

@@ -39,7 +39,7 @@ struct ImageTopics(Arc<Image>);
 
 impl Topics for ImageTopics {
     fn version(&self) -> i64 {
-        self.0.topics_version()
+        self.0.topics_version().0
     }
 
     fn topic(&self, name: &str) -> Option<TopicInfo> {

@@ -48,7 +48,7 @@ pub(crate) fn expired_offsets(
     let expired: Vec<&CommittedOffset> = group.offsets().iter().filter(is_expired).collect();
     let by_topic = expired.chunk_by(|a, b| a.topic_id == b.topic_id).map(|offsets| {
         let committed_until_ms = offsets.iter().map(|offset| offset.committed_ms).max().unwrap_or(0);
-        let partitions = offsets.iter().map(|offset| offset.partition).collect();
+        let partitions = offsets.iter().map(|offset| offset.partition.0).collect();
         (committed_until_ms, TopicPartitions { topic_id: offsets[0].topic_id.into(), partitions })
     });
     by_topic.collect()
@@ -58,7 +58,7 @@ pub(crate) fn expired_offsets(
 mod tests {
     use chronik_metadata::Record;
     use chronik_metadata::record::{GroupRecord, OffsetCommit, PartitionOffset, TopicOffsets, TopicRecord};
-    use chronik_protocol::types::TopicId;
+    use chronik_protocol::types::{LeaderEpoch, Offset, TopicId};
 
     use super::*;
 
@@ -87,7 +87,7 @@ mod tests {
         let mut image = Image::default();
         let records = [topic(T, "t"), topic(U, "u"), Record::OffsetCommit(commit)];
         let records: Vec<_> = records.into_iter().chain(generation.map(Record::Group)).collect();
-        image.apply(0, 1, &records);
+        image.apply(Offset(0), LeaderEpoch(1), &records);
         image
     }
 

@@ -245,8 +245,10 @@ impl Groups {
                 AnyGroup::Consumer(group) => group.subscribed_topics(),
             };
             topics.retain(|name, (_, partitions)| !subscribed.contains(name) && !partitions.is_empty());
-            let topic =
-                |(topic_id, partitions): (TopicId, _)| TopicPartitions { topic_id: topic_id.into(), partitions };
+            let topic = |(topic_id, partitions): (TopicId, Vec<_>)| TopicPartitions {
+                topic_id: topic_id.into(),
+                partitions: PartitionId::to_integers(&partitions),
+            };
             let topics = topics.into_values().map(topic).collect();
             // Offsets must not be deleted for a topic that a group member subscribes to. The deletion is queued under
             // the group lock, so that no member can subscribe after the subscriptions were checked.

@@ -13,7 +13,8 @@ mod operations;
 
 use chronik_metadata::request::{NewTopic, TopicDefaults};
 use chronik_protocol::StrBytes;
-use chronik_protocol::messages::{BrokerId, TopicName as WireTopicName};
+use chronik_protocol::messages::{BrokerId as WireBrokerId, TopicName as WireTopicName};
+use chronik_protocol::types::BrokerId;
 
 pub(crate) use self::context::RequestContext;
 pub(crate) use self::metering::{Meter, Throttled, Timed};
@@ -32,8 +33,8 @@ fn wire_name(name: &str) -> WireTopicName {
 }
 
 /// Converts broker IDs to the protocol's broker ID type.
-fn wire_ids(ids: &[i32]) -> Vec<BrokerId> {
-    ids.iter().copied().map(BrokerId).collect()
+fn wire_ids(ids: &[BrokerId]) -> Vec<WireBrokerId> {
+    ids.iter().map(|id| WireBrokerId(id.0)).collect()
 }
 
 /// Charges a topic creation to the controller mutation quota (KIP-599) and returns whether it may proceed. A topic

@@ -26,14 +26,16 @@ pub(super) fn write_exporter_metrics(text: &mut Exposition, snapshot: &Snapshot)
     for rows in snapshot.partitions.chunk_by(|a, b| a.topic == b.topic) {
         text.sample(&[("topic", &rows[0].topic)], rows.len());
     }
-    write_partition_gauge(text, snapshot, "current_offset", "High watermark of the partition", |p| Some(p.bounds?.1));
-    write_partition_gauge(text, snapshot, "oldest_offset", "Log start offset of the partition", |p| Some(p.bounds?.0));
+    write_partition_gauge(text, snapshot, "current_offset", "High watermark of the partition", |p| Some(p.bounds?.1.0));
+    write_partition_gauge(text, snapshot, "oldest_offset", "Log start offset of the partition", |p| {
+        Some(p.bounds?.0.0)
+    });
     write_partition_gauge(
         text,
         snapshot,
         "leader",
         "Broker ID of the partition leader, or -1 if there is no leader",
-        |p| Some(p.leader.into()),
+        |p| Some(p.leader.0.into()),
     );
     write_partition_gauge(
         text,
@@ -64,7 +66,7 @@ pub(super) fn write_exporter_metrics(text: &mut Exposition, snapshot: &Snapshot)
         snapshot,
         "current_offset",
         "Committed offset of the consumer group for the partition",
-        |row| Some(row.offset as f64),
+        |row| Some(row.offset.0 as f64),
     );
     write_offset_gauge(
         text,
@@ -85,7 +87,7 @@ pub(super) fn write_exporter_metrics(text: &mut Exposition, snapshot: &Snapshot)
         snapshot,
         "current_offset_sum",
         "Sum of the group's committed offsets over the partitions of the topic",
-        |row| Some(row.offset),
+        |row| Some(row.offset.0),
     );
     write_topic_sum(
         text,

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use chronik_metadata::Image;
 use chronik_metadata::record::QuorumMember;
+use chronik_protocol::types::{BrokerId, Offset};
 use chronik_quorum::{Lane, LeaderInfo, MetadataLog, QuorumMetrics};
 
 use super::MonitoredBroker;
@@ -27,9 +28,9 @@ pub(super) fn render(text: &mut Exposition, broker: &MonitoredBroker, snapshot: 
     write_counters(text, log.metrics());
 }
 
-fn write_raft_metrics(text: &mut Exposition, log: &dyn MetadataLog, image: &Image, node_id: i32) {
+fn write_raft_metrics(text: &mut Exposition, log: &dyn MetadataLog, image: &Image, node_id: BrokerId) {
     let leader = log.leader();
-    let current_leader = leader.controller.unwrap_or(-1);
+    let current_leader = leader.controller.unwrap_or(BrokerId::NONE);
     text.family(
         "kafka_server_raftmetrics_current_state",
         MetricType::Unknown,
@@ -40,10 +41,10 @@ fn write_raft_metrics(text: &mut Exposition, log: &dyn MetadataLog, image: &Imag
     let voters = with_role(image, QuorumMember::VOTER).count().max(1) as i64;
     let observers = with_role(image, QuorumMember::OBSERVER).count() as i64;
     let gauges = [
-        ("current_leader", "Node ID of the metadata quorum leader, or -1 if unknown", current_leader.into()),
-        ("current_epoch", "Current leader epoch of the metadata quorum", leader.epoch.into()),
-        ("high_watermark", "High watermark of the metadata log (last committed offset plus 1)", image.offset() + 1),
-        ("log_end_offset", "Log end offset of the metadata log on this node", log.reader().log_end_offset()),
+        ("current_leader", "Node ID of the metadata quorum leader, or -1 if unknown", current_leader.0.into()),
+        ("current_epoch", "Current leader epoch of the metadata quorum", leader.epoch.0.into()),
+        ("high_watermark", "High watermark of the metadata log (last committed offset plus 1)", image.offset().0 + 1),
+        ("log_end_offset", "Log end offset of the metadata log on this node", log.reader().log_end_offset().0),
         ("number_of_voters", "Number of voters in the metadata quorum", voters),
         ("number_of_observers", "Number of observers, which replicate the metadata log but do not vote", observers),
     ];
@@ -67,11 +68,13 @@ fn write_raft_metrics(text: &mut Exposition, log: &dyn MetadataLog, image: &Imag
 }
 
 /// Returns this node's quorum role under the name that Kafka's `current-state` metric uses.
-fn state(leader: LeaderInfo, image: &Image, node_id: i32) -> &'static str {
+fn state(leader: LeaderInfo, image: &Image, node_id: BrokerId) -> &'static str {
     match leader.controller {
         None => "unattached",
         Some(id) if id == node_id => "leader",
-        Some(_) if with_role(image, QuorumMember::VOTER).any(|member| member.node_id == node_id) => "follower",
+        Some(_) if with_role(image, QuorumMember::VOTER).any(|member| BrokerId(member.node_id) == node_id) => {
+            "follower"
+        }
         Some(_) => "observer",
     }
 }
@@ -88,7 +91,7 @@ fn write_controller_metrics(text: &mut Exposition, log: &dyn MetadataLog, image:
             "Number of fenced brokers",
             image.brokers().filter(|broker| broker.fenced).count() as i64,
         ),
-        ("lastcommittedrecordoffset", "Offset of the last committed metadata record", image.offset()),
+        ("lastcommittedrecordoffset", "Offset of the last committed metadata record", image.offset().0),
         ("metadataerrorcount", "1 if the metadata log has failed on this node, 0 otherwise", log.has_failed().into()),
         (
             "newactivecontrollerscount",
@@ -106,8 +109,8 @@ fn write_controller_metrics(text: &mut Exposition, log: &dyn MetadataLog, image:
     }
 }
 
-fn write_member_metrics(text: &mut Exposition, log: &dyn MetadataLog, image: &Image, node_id: i32) {
-    let is_offline = |member: &&QuorumMember| image.broker(member.node_id).is_none_or(|broker| broker.fenced);
+fn write_member_metrics(text: &mut Exposition, log: &dyn MetadataLog, image: &Image, node_id: BrokerId) {
+    let is_offline = |member: &&QuorumMember| image.broker(BrokerId(member.node_id)).is_none_or(|broker| broker.fenced);
     text.family(
         "chronik_quorum_missing_voters",
         MetricType::Gauge,
@@ -126,8 +129,8 @@ fn write_member_metrics(text: &mut Exposition, log: &dyn MetadataLog, image: &Im
     // The leader's own lag is zero by definition.
     text.sample(&[("node", &node_id)], 0);
     let progress = log.progress();
-    let end = progress.iter().map(|peer| peer.log_end).max().unwrap_or(0);
-    for member in image.quorum().filter(|member| member.node_id != node_id) {
+    let end = progress.iter().map(|peer| peer.log_end).max().unwrap_or(Offset(0));
+    for member in image.quorum().filter(|member| BrokerId(member.node_id) != node_id) {
         if let Some(peer) = progress.iter().find(|peer| peer.member_id == member.member_id && peer.log_end > 0) {
             text.sample(&[("node", &member.node_id)], end - peer.log_end);
         }

@@ -173,7 +173,7 @@ fn render_chronik_metrics(broker: &MonitoredBroker, snapshot: &Snapshot) -> Stri
         "Estimated memory used by the metadata image, in bytes",
         image.memory_bytes() as u64,
     );
-    gauge("metadata_offset", "Offset of the last record in this node's metadata image", image.offset().max(0) as u64);
+    gauge("metadata_offset", "Offset of the last record in this node's metadata image", image.offset().0.max(0) as u64);
     gauge("connections", "Number of open connections on the Kafka listeners", broker.connections.total() as u64);
     gauge("fetch_sessions", "Number of incremental fetch sessions", broker.fetch_sessions.len() as u64);
     gauge(

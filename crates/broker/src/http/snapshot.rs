@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use chronik_metadata::{Image, Topic};
-use chronik_protocol::types::{Offset, PartitionId, TopicId};
+use chronik_protocol::types::{BrokerId, Offset, PartitionId, TopicId};
 
 use super::MonitoredBroker;
 use crate::metrics::TopicTraffic;
@@ -20,7 +20,7 @@ pub(crate) type AppendTimes = HashMap<(TopicId, PartitionId, Offset), i64>;
 
 pub(super) struct Snapshot {
     pub(super) image: Arc<Image>,
-    pub(super) node_id: i32,
+    pub(super) node_id: BrokerId,
     pub(super) is_controller: bool,
     pub(super) partitions: Vec<PartitionRow>,
     pub(super) groups: Vec<GroupRow>,
@@ -45,7 +45,7 @@ pub(super) struct PartitionCounts {
 pub(super) struct PartitionRow {
     pub(super) topic: Arc<str>,
     pub(super) index: PartitionId,
-    pub(super) leader: i32,
+    pub(super) leader: BrokerId,
     pub(super) preferred: bool,
     pub(super) replicas: usize,
     pub(super) in_sync: usize,
@@ -95,7 +95,7 @@ impl Snapshot {
             if let Some(counters) = broker.partitions.metrics().get(topic.id) {
                 traffic.push(TrafficRow { topic: name.clone(), traffic: counters });
             }
-            partitions.extend((0..).zip(topic.partitions()).map(|(index, partition)| PartitionRow {
+            partitions.extend(topic.indexed_partitions().map(|(index, partition)| PartitionRow {
                 topic: name.clone(),
                 index,
                 leader: partition.leader,
@@ -122,7 +122,7 @@ impl Snapshot {
     }
 }
 
-fn count_partitions(image: &Image, node_id: i32) -> PartitionCounts {
+fn count_partitions(image: &Image, node_id: BrokerId) -> PartitionCounts {
     let mut counts = PartitionCounts::default();
     for partition in image.topics().flat_map(|topic| topic.partitions()) {
         counts.led_here += u64::from(partition.leader == node_id);

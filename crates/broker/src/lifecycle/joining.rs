@@ -11,7 +11,7 @@ use chronik_metadata::error::JoinQuorumError;
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::{JoinQuorum, JoinedQuorum};
 use chronik_protocol::Uuid;
-use chronik_protocol::types::Offset;
+use chronik_protocol::types::{BrokerId, Offset};
 use chronik_quorum::OpenedLog;
 use chronik_quorum::membership::{self, DiscoveryInfo, FormationAction};
 use tokio::time::{Instant, sleep};
@@ -31,7 +31,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// The identity and local state that this node presents to the metadata quorum.
 pub(crate) struct JoiningNode {
     /// Node ID, or -1 until the cluster has assigned one.
-    pub(crate) node_id: i32,
+    pub(crate) node_id: BrokerId,
     /// ID of the node's data directory.
     pub(crate) directory_id: Uuid,
     /// Random ID of this process.
@@ -96,7 +96,7 @@ impl JoiningNode {
     pub(crate) async fn is_isolated(
         &self,
         image: &Image,
-        controller: Option<i32>,
+        controller: Option<BrokerId>,
         peers: &Peers,
     ) -> Result<bool, String> {
         let Some(own_member) = self.member(image) else { return Ok(false) };
@@ -185,9 +185,9 @@ fn bootstrap_cluster(
     dir: &DataDir,
     discovered: &[DiscoveryInfo],
 ) -> Result<Membership, StartError> {
-    if node.node_id == -1 {
-        let is_taken = |id: &i32| discovered.iter().any(|other| other.node_id == *id);
-        node.node_id = (1..).find(|id| !is_taken(id)).unwrap_or(1);
+    if node.node_id == BrokerId::NONE {
+        let is_taken = |id: &BrokerId| discovered.iter().any(|other| other.node_id == *id);
+        node.node_id = (1..).map(BrokerId).find(|id| !is_taken(id)).unwrap_or(BrokerId(1));
         dir.join_cluster(&dir.identity().cluster_id, node.node_id)?;
     }
     Ok(Membership::Standalone)
@@ -304,7 +304,7 @@ async fn discover_and_join(
                         opened.persist_quorum_state().await?;
                         dir.join_cluster(&cluster_id, node_id)?;
                         node.node_id = node_id;
-                        info!(cluster = cluster_id, node_id, member_id, "joined the cluster");
+                        info!(cluster = cluster_id, %node_id, member_id, "joined the cluster");
                         return Ok(Membership::Member { member_id, known_members: members });
                     }
                     Err(JoinFailure::DuplicateNodeId(reason))

@@ -11,6 +11,7 @@ use chronik_metadata::Image;
 use chronik_metadata::error::HeartbeatError;
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::{BrokerHeartbeat, HeartbeatResponse};
+use chronik_protocol::types::BrokerId;
 use chronik_quorum::ControllerHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info, warn};
@@ -312,9 +313,10 @@ impl BrokerLifecycle {
         let is_stopping = self.is_shutting_down();
         let is_suitable =
             |id| is_stopping || image.broker(id).is_some_and(|broker| !broker.fenced && !broker.is_drained);
-        let voters = image.quorum().filter(|member| member.role == QuorumMember::VOTER && is_suitable(member.node_id));
-        for voter in voters.filter(|member| member.node_id != self.node.node_id) {
-            if log.leader().is_active_leader && log.transfer(voter.node_id).await.is_ok() {
+        let voters =
+            image.quorum().filter(|member| member.role == QuorumMember::VOTER && is_suitable(BrokerId(member.node_id)));
+        for voter in voters.filter(|member| BrokerId(member.node_id) != self.node.node_id) {
+            if log.leader().is_active_leader && log.transfer(BrokerId(voter.node_id)).await.is_ok() {
                 // A leadership transfer to an offline voter never completes, so the next voter is tried after the
                 // timeout.
                 let _ = timeout(NO_CONTROLLER_TIMEOUT, leader.wait_for(|leader| !leader.is_active_leader)).await;

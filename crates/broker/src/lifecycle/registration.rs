@@ -42,7 +42,7 @@ impl Registration {
         });
         Registration(RegisterBroker {
             // The node ID may not be assigned yet, so `register` sets it.
-            broker_id: -1,
+            broker_id: BrokerId::NONE,
             incarnation_id: env.random.uuid(),
             directory_id,
             endpoints: endpoints.collect(),

@@ -8,7 +8,7 @@ use chronik_config::TopicConfig;
 use chronik_env::task::{Pool, blocking_on};
 use chronik_metadata::Image;
 use chronik_metadata::request::{CompactedReplica, ReportCompaction};
-use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionKey};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionKey};
 use chronik_storage::compaction::CompactionOptions;
 use tracing::{info, warn};
 
@@ -134,7 +134,7 @@ impl Partitions {
             max_compaction_lag_ms: config.max_compaction_lag_ms,
             // A tombstone's delete horizon is stored, so it must count from the latest possible time.
             delete_retention_ms: config.delete_retention_ms.saturating_add(self.env.clock.uncertainty_ms()),
-            removal_offset: 0,
+            removal_offset: Offset(0),
             checks_tombstones: false,
             dedupe_buffer_bytes: self.settings.config().log_cleaner_dedupe_buffer_bytes,
             min_free_bytes: self.settings.config().min_free_bytes,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use chronik_config::FlushMode;
 use chronik_metadata::Image;
 use chronik_metadata::request::{LogReport, LogSummary, LogTrust};
-use chronik_protocol::types::{LeaderEpoch, PartitionKey};
+use chronik_protocol::types::{LeaderEpoch, Offset, PartitionKey};
 use parking_lot::Mutex;
 
 use super::{Partition, Partitions};
@@ -69,7 +69,7 @@ impl Partitions {
             || self.dir.disk().exists(&self.directories.path_of(topic.name(), key.index)).ok()?;
         let log = match was_written {
             true => self.get_follower(key)?.summarize(metadata.leader_epoch, trust)?,
-            false => LogSummary { trust, last_epoch: -1, end_offset: metadata.log_start_offset },
+            false => LogSummary { trust, last_epoch: LeaderEpoch::UNKNOWN, end_offset: metadata.log_start_offset },
         };
         if log.trust == LogTrust::Incomplete {
             let next_epoch = metadata.leader_epoch.max(log.last_epoch).saturating_add(1);
@@ -87,7 +87,8 @@ impl Partitions {
             let must_leave = metadata.leader >= 0
                 && (metadata.is_in_isr_or_elr(self.settings.node_id()) || partition.needs_epoch_for_rebuild())
                 && !self.is_last_resort(key, metadata);
-            let log = LogSummary { trust: LogTrust::Incomplete, last_epoch: -1, end_offset: 0 };
+            let log =
+                LogSummary { trust: LogTrust::Incomplete, last_epoch: LeaderEpoch::UNKNOWN, end_offset: Offset(0) };
             let leader_epoch = metadata.leader_epoch;
             must_leave.then_some(LogReport { topic_id: key.topic_id, partition: key.index, leader_epoch, log })
         };

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use chronik_env::fs::is_resource_exhausted;
+use chronik_protocol::types::PartitionId;
 use parking_lot::RwLock;
 use tracing::{error, warn};
 
@@ -190,7 +191,7 @@ impl Partitions {
     fn update_metadata_checkpoint(&self) {
         self.checkpoints.set_offsets(
             META,
-            0,
+            PartitionId(0),
             self.controller.end_offset(),
             self.controller.reader().log_start_offset(),
         );

@@ -185,7 +185,7 @@ impl Partitions {
             if let OpenError::Io { error, .. } = &e {
                 self.files.close_files_after(error);
             }
-            error!(topic = %name, partition = key.index, "cannot open the partition's log, so the replica is unavailable: {e}");
+            error!(topic = %name, partition = %key.index, "cannot open the partition's log, so the replica is unavailable: {e}");
             ErrorCode::KafkaStorageError
         };
         let Some(partition) = self.open_log(&image, key, &name, metadata).map_err(report)? else {
@@ -226,7 +226,7 @@ impl Partitions {
     /// Requests that the controller bump a partition's leader epoch above `above_epoch`, the latest epoch in its log.
     fn request_epoch_bump(&self, key: PartitionKey, above_epoch: LeaderEpoch) {
         let request = self.epoch_bump_request(&[key], above_epoch);
-        warn!(topic_id = %encode_id(key.topic_id), partition = key.index, log_epoch = above_epoch,
+        warn!(topic_id = %encode_id(key.topic_id), partition = %key.index, log_epoch = %above_epoch,
             "the log has a newer leader epoch than the metadata; requesting an epoch bump from the controller before \
              serving the partition");
         // The request is already queued and takes effect even though its result is not awaited.
@@ -327,5 +327,5 @@ impl Partitions {
 
 /// Returns the range that contains the keys of all partitions of a topic.
 fn keys_of(topic_id: TopicId) -> RangeInclusive<PartitionKey> {
-    PartitionKey { topic_id, index: 0 }..=PartitionKey { topic_id, index: PartitionId::MAX }
+    PartitionKey { topic_id, index: PartitionId(0) }..=PartitionKey { topic_id, index: PartitionId::MAX }
 }

@@ -87,14 +87,14 @@ impl Partitions {
         };
         report_recovery(topic, key.index, &recovery);
         if log.latest_epoch() > log.options().max_leader_epoch {
-            warn!(topic = %topic, partition = key.index, epoch = log.latest_epoch(),
+            warn!(topic = %topic, partition = %key.index, epoch = %log.latest_epoch(),
                 "the log ends in a leader epoch that is newer than the metadata's. This replica accepts no records \
                  until the cluster metadata reaches that epoch. To fix this, first make sure that other replicas are \
                  in sync. Then stop this broker, remove the partition's directory, and restart the broker to \
                  replicate the partition again. See \"Rebuild a replica by hand\" in the recovery guide");
         }
         if recovery.lost_start {
-            error!(topic = %topic, partition = key.index, offset = log.log_start_offset(),
+            error!(topic = %topic, partition = %key.index, offset = %log.log_start_offset(),
                 "segment files are missing: the partition has lost the records before the offset in the `offset` \
                  field, and has no other replica to restore them from");
         }
@@ -162,14 +162,14 @@ fn replica_options(
 pub(super) fn report_recovery(topic: &TopicName, partition: PartitionId, recovery: &RecoveryReport) {
     if recovery.truncated_bytes > 0 {
         warn!(
-            topic = %topic, partition, bytes = recovery.truncated_bytes, offset = ?recovery.truncated_at,
+            topic = %topic, %partition, bytes = recovery.truncated_bytes, offset = ?recovery.truncated_at,
             saved_to = ?recovery.saved_files,
             "recovery truncated a torn tail (an incomplete or invalid write at the end of the log)"
         );
     }
     for range in &recovery.corrupt_ranges {
         error!(
-            topic = %topic, partition, segment = range.segment, from_offset = range.from_offset, to_offset = range.to_offset,
+            topic = %topic, %partition, segment = %range.segment, from_offset = %range.from_offset, to_offset = %range.to_offset,
             from_position = range.from_position, to_position = range.to_position,
                 "found corrupt or missing records; this range is not served unless it is repaired from another \
                  replica, and the rest of the log remains readable"

@@ -69,7 +69,7 @@ impl Partitions {
             if image.was_deleted(key.topic_id) {
                 self.remove_strays(key.topic_id);
             } else if self.is_assigned(image, key.topic_id, key.index) {
-                info!(topic = %topic, partition = key.index,
+                info!(topic = %topic, partition = %key.index,
                     "a stray partition (one whose data was moved to stray/ while it was not assigned to this broker) \
                      is assigned to this broker again; restoring it");
                 to_recover.push((topic, key.index));
@@ -119,7 +119,7 @@ impl Partitions {
         // created, so the image is at least as new as the directory.
         let image = self.controller.image();
         if image.was_deleted(key.topic_id) {
-            info!(topic = %topic, partition = key.index, topic_id = %encode_id(key.topic_id), "deleting the leftover log directory of a deleted topic");
+            info!(topic = %topic, partition = %key.index, topic_id = %encode_id(key.topic_id), "deleting the leftover log directory of a deleted topic");
             self.queue_removal(topic, key);
             return None;
         }
@@ -155,7 +155,7 @@ impl Partitions {
         }
         let strays = [self.stray(topic, occupant)];
         let error = if is_replicated {
-            warn!(topic = %topic, partition = index, stray_topic_id = %encode_id(occupant_id),
+            warn!(topic = %topic, partition = %index, stray_topic_id = %encode_id(occupant_id),
                 "the partition's directory has an unknown or corrupt topic ID; moving it to stray/ and replicating \
                  the partition again");
             self.strays.prepare(&strays)?;
@@ -174,7 +174,7 @@ impl Partitions {
         }
         for Stray { key, topic, .. } in strays {
             warn!(
-                topic = %topic, partition = key.index, topic_id = %encode_id(key.topic_id),
+                topic = %topic, partition = %key.index, topic_id = %encode_id(key.topic_id),
                 "the partition is not assigned to this broker and the metadata does not record its topic as deleted; \
                  moving its data to stray/ instead of deleting it"
             );
@@ -186,7 +186,7 @@ impl Partitions {
         self.checkpoints.write()?;
         let not_moved = self.strays.set_aside(strays);
         for (Stray { key, topic, checkpointed, high_watermark }, e) in &not_moved {
-            warn!(topic = %topic, partition = key.index,
+            warn!(topic = %topic, partition = %key.index,
                 "cannot move the partition to stray/ (where partitions not assigned to this broker are kept); \
                  leaving its directory in place: {e}");
             let CheckpointedOffsets { recovery_point, log_start_offset } = *checkpointed;
@@ -228,7 +228,7 @@ impl Partitions {
             self.checkpoints.set_offsets(topic.as_str(), key.index, log.synced_offset(), log.log_start_offset());
             self.checkpoints.set_high_watermark(topic.as_str(), key.index, stray.high_watermark);
             let CheckpointedOffsets { recovery_point, .. } = checkpointed;
-            info!(topic = %topic, partition = key.index, recovery_point, "restoring a stray partition");
+            info!(topic = %topic, partition = %key.index, %recovery_point, "restoring a stray partition");
             Ok(())
         })
     }

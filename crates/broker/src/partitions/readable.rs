@@ -15,7 +15,7 @@ use crate::partitions::{Offsets, Partition, batch_headers};
 use crate::time_slice::TimeSlice;
 
 /// The leader epoch that a client sends if it does not know the epoch.
-pub(crate) const NO_EPOCH: LeaderEpoch = -1;
+pub(crate) const NO_EPOCH: LeaderEpoch = LeaderEpoch::UNKNOWN;
 
 /// Number of bytes read per step while searching for the next non-empty batch.
 const SCAN_BYTES: usize = 16 * 1024;
@@ -46,7 +46,7 @@ impl Readable {
     pub(crate) fn progress(&self) -> u64 {
         match self {
             Readable::Data(partition) => partition.readable_bytes(),
-            Readable::Meta(meta) => meta.offsets.high_watermark as u64,
+            Readable::Meta(meta) => meta.offsets.high_watermark.0 as u64,
         }
     }
 
@@ -109,13 +109,15 @@ impl Readable {
         match self {
             Readable::Data(partition) => partition.end_offset_for_epoch(epoch),
             Readable::Meta(meta) if epoch == meta.offsets.leader_epoch => (epoch, meta.offsets.log_end),
-            Readable::Meta(_) => (-1, -1),
+            Readable::Meta(_) => (LeaderEpoch::UNKNOWN, Offset::UNKNOWN),
         }
     }
 
     /// Returns the leader epoch of the batch that contains `offset`, or -1 if the batch cannot be read.
     pub(crate) fn epoch_of(&self, offset: Offset) -> LeaderEpoch {
         let batch = self.read(offset, 1, true, &self.offsets()).ok();
-        batch.and_then(|batch| BatchHeader::parse(&batch)).map_or(-1, |header| header.partition_leader_epoch)
+        batch
+            .and_then(|batch| BatchHeader::parse(&batch))
+            .map_or(LeaderEpoch::UNKNOWN, |header| header.partition_leader_epoch)
     }
 }

@@ -16,7 +16,7 @@ use chronik_env::task::blocking;
 use chronik_metadata::controller::RECOVERY_EPOCH_BUMP;
 use chronik_metadata::request::RaiseLeaderEpochs;
 use chronik_metadata::{Image, Partition, Topic};
-use chronik_protocol::types::{PartitionId, PartitionKey, TopicName};
+use chronik_protocol::types::{LeaderEpoch, PartitionId, PartitionKey, TopicName};
 use chronik_quorum::ControllerHandle;
 use chronik_storage::{LastShutdown, OpenError, unclean};
 use parking_lot::Mutex;
@@ -37,7 +37,7 @@ impl Partitions {
         };
         let key = PartitionKey { topic_id: topic.id, index };
         let report = |e: OpenError| {
-            error!(topic = %name, partition = index,
+            error!(topic = %name, partition = %index,
                 "cannot recover the log; the replica is unavailable, and recovery is retried when it is next \
                  accessed: {e}");
             key
@@ -86,7 +86,7 @@ impl Partitions {
 
 fn keys_where(image: &Image, predicate: impl Fn(&Partition) -> bool) -> Vec<PartitionKey> {
     let keys_of_topic = |topic| {
-        let matching = (0..).zip(Topic::partitions(topic)).filter(|(_, metadata)| predicate(metadata));
+        let matching = Topic::indexed_partitions(topic).filter(|(_, metadata)| predicate(metadata));
         matching.map(|(index, _)| PartitionKey { topic_id: topic.id, index }).collect::<Vec<_>>()
     };
     image.topics().flat_map(keys_of_topic).collect()
@@ -183,10 +183,10 @@ pub(crate) async fn recover(
     let (to_bump, above) = if is_metadata_behind {
         let all = queue.partitions.led_partitions(&image);
         let highest = all.iter().filter_map(|key| image.partition(key.topic_id, key.index));
-        let highest = highest.map(|metadata| metadata.leader_epoch).max().unwrap_or(-1);
+        let highest = highest.map(|metadata| metadata.leader_epoch).max().unwrap_or(LeaderEpoch::UNKNOWN);
         (all, highest.saturating_add(RECOVERY_EPOCH_BUMP))
     } else {
-        (queue.partitions.unclean_leaders(&image), -1)
+        (queue.partitions.unclean_leaders(&image), LeaderEpoch::UNKNOWN)
     };
     for chunk in to_bump.chunks(PARTITIONS_PER_REQUEST) {
         bump_epochs(controller, queue.partitions.epoch_bump_request(chunk, above), max_wait).await?;

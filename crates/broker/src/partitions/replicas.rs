@@ -82,7 +82,7 @@ impl Partitions {
         let partition = partition.clone();
         // The response is handled on a worker, because it takes the partition lock, which a stalled disk can hold up.
         self.env.tasks.spawn_on(
-            partition.key.index as usize,
+            partition.key.index.0 as usize,
             Box::pin(async move {
                 let error_code = match queued.await {
                     Ok(Response::AlterPartition(altered)) => altered.map_or_else(|e| e.code(), |()| ErrorCode::None),

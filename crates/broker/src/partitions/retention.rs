@@ -82,7 +82,7 @@ impl Partitions {
         let freed_bytes = partition.apply_retention(self.env.clock.wall_ms());
         if freed_bytes > 0 {
             let log_start = partition.offsets().log_start;
-            info!(topic = %partition.topic, partition = partition.key.index, freed_bytes, log_start, "deleted segments because of retention or DeleteRecords");
+            info!(topic = %partition.topic, partition = %partition.key.index, freed_bytes, %log_start, "deleted segments because of retention or DeleteRecords");
         }
         self.propose_log_start(partition);
     }

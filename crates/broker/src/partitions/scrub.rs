@@ -35,7 +35,7 @@ impl Partitions {
         let is_replicated =
             |metadata: &chronik_metadata::Partition| metadata.has_replica_on(node_id) && metadata.replicas().len() > 1;
         for topic in image.topics() {
-            for (index, _) in (0..).zip(topic.partitions()).filter(|(_, metadata)| is_replicated(metadata)) {
+            for (index, _) in topic.indexed_partitions().filter(|(_, metadata)| is_replicated(metadata)) {
                 let (shared, image, topic_id) = (self.clone(), image.clone(), topic.id);
                 let open = move || shared.get_replica(image.topic_by_id(topic_id)?, index).ok();
                 if let Some(Some(partition)) = blocking_on(&*self.env.tasks, Pool::Background, open).await {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use chronik_env::block::BlockPool;
 use chronik_metadata::request::{CreateTopics, DeleteTopics, NewTopic, TopicDefaults, TopicRef};
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::types::TopicName;
+use chronik_protocol::types::{PartitionId, TopicName};
 
 use super::Partitions;
 use crate::directory::{Checkpoints, DataDir};
@@ -36,7 +36,7 @@ fn separate_partitions(running: &TestBroker) -> Partitions {
 
 fn open_error(partitions: &Partitions) -> Option<ErrorCode> {
     let image = partitions.controller.image();
-    partitions.get_leader(image.topic("t").expect("the topic exists"), 0).err()
+    partitions.get_leader(image.topic("t").expect("the topic exists"), PartitionId(0)).err()
 }
 
 /// The metrics endpoint is available before recovery finishes, and a scrape must not open a log that is being
@@ -69,7 +69,7 @@ fn recreated_topic_waits_for_removals_without_blocking_other_logs() {
     std::thread::scope(|scope| {
         let batch = partitions.removals.batch_lock.lock();
         let opener = scope.spawn(|| open_error(&partitions));
-        while !partitions.removals.contains(&name, 0) {
+        while !partitions.removals.contains(&name, PartitionId(0)) {
             assert!(!opener.is_finished(), "the new log should wait for the removal of the old one");
             std::thread::yield_now();
         }

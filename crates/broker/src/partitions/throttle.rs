@@ -68,8 +68,8 @@ impl ReplicationThrottle {
         }
         let (topic, index, node_id) = (replica.config(), replica.key.index, self.settings.node_id());
         let is_throttled = match self.side {
-            ThrottleSide::Leader => topic.throttles_leader(index, node_id),
-            ThrottleSide::Follower => topic.throttles_follower(index, node_id),
+            ThrottleSide::Leader => topic.throttles_leader(index.0, node_id.0),
+            ThrottleSide::Follower => topic.throttles_follower(index.0, node_id.0),
         };
         is_throttled.then_some(rate)
     }

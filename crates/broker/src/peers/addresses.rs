@@ -65,6 +65,7 @@ fn host_port((host, port): &(String, u16)) -> HostPort {
 
 #[cfg(test)]
 mod tests {
+    use chronik_protocol::types::BrokerId;
     use chronik_quorum::membership::QuorumView;
 
     use super::*;
@@ -74,14 +75,14 @@ mod tests {
         let directory_id = Uuid::from_u128(4);
         let mut addresses = ReportedAddresses::default();
         addresses.record(&DiscoveryInfo {
-            node_id: 4,
+            node_id: BrokerId(4),
             directory_id,
             incarnation_id: directory_id,
             address: ("reported".to_owned(), 9092),
             cluster_id: Some("c".to_owned()),
             controller: None,
             visible_nodes: [].into(),
-            quorum: Some(QuorumView { offset: 100, own_id: Some(7), ..QuorumView::default() }),
+            quorum: Some(QuorumView { offset: Offset(100), own_id: Some(7), ..QuorumView::default() }),
             is_copy: false,
         });
         let mut host_at = |offset, host: &str| {
@@ -89,7 +90,12 @@ mod tests {
                 QuorumMember { directory_id: directory_id.into(), host: host.to_owned(), ..QuorumMember::default() };
             addresses.of(&member, offset).host
         };
-        let hosts = [host_at(10, "first"), host_at(50, "second"), host_at(100, "second"), host_at(101, "newer")];
+        let hosts = [
+            host_at(Offset(10), "first"),
+            host_at(Offset(50), "second"),
+            host_at(Offset(100), "second"),
+            host_at(Offset(101), "newer"),
+        ];
         assert_eq!(hosts, ["reported", "reported", "reported", "newer"]);
         assert_eq!(addresses.find_member("c", 7).map(|(found, _)| found), Some(directory_id));
         assert_eq!(addresses.find_member("other cluster", 7), None);

@@ -26,7 +26,7 @@ use chronik_metadata::Image;
 use chronik_metadata::record::QuorumMember;
 use chronik_protocol::Uuid;
 use chronik_protocol::peer::{Chunk, PeerRequest, PeerRequestType};
-use chronik_protocol::types::BrokerId;
+use chronik_protocol::types::{BrokerId, Offset};
 use chronik_quorum::log::raft::{self, OutgoingMessage};
 use chronik_quorum::membership::{DiscoveryInfo, QuorumView};
 use chronik_quorum::{ControllerHandle, Forward, Lane, LocalLog, MetadataLog, SubmitError};
@@ -242,7 +242,9 @@ impl Peers {
             for member in image.quorum() {
                 self.resolver.prefetch(&self.address(member).host);
                 let listener = self.broker_dialer.1.as_ref();
-                if let Some(address) = listener.and_then(|listener| endpoint(&image, member.node_id, listener)) {
+                if let Some(address) =
+                    listener.and_then(|listener| endpoint(&image, BrokerId(member.node_id), listener))
+                {
                     self.resolver.prefetch(&address.host);
                 }
             }
@@ -320,14 +322,14 @@ impl Peers {
     }
 
     fn address(&self, member: &QuorumMember) -> HostPort {
-        let image_offset = self.log.load_full().map_or(-1, |log| log.image().offset());
+        let image_offset = self.log.load_full().map_or(Offset::UNKNOWN, |log| log.image().offset());
         self.reported_addresses.lock().of(member, image_offset)
     }
 
     /// Returns the address of the quorum member with the given node ID, or `None` if there is no such member.
     pub(crate) fn address_of(&self, node_id: BrokerId) -> Option<HostPort> {
         let image = self.log.load_full()?.image();
-        image.quorum().find(|member| member.node_id == node_id).map(|member| self.address(member))
+        image.quorum().find(|member| BrokerId(member.node_id) == node_id).map(|member| self.address(member))
     }
 
     async fn discovery_response(&self) -> Option<Bytes> {

@@ -17,6 +17,7 @@ use chronik_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, DescribeGroupsRequest,
     FetchRequest, GroupId, HeartbeatRequest, OffsetDeleteRequest, OffsetFetchRequest, TopicName as WireTopicName,
 };
+use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
 use chronik_protocol::{StrBytes, Uuid};
 use chronik_quorum::ControllerHandle;
 
@@ -38,7 +39,7 @@ fn leader_epoch_bump_applies_to_open_log() {
             let image = api.controller.image();
             api.data
                 .partitions
-                .get_leader(image.topic("t").expect("the topic exists"), 0)
+                .get_leader(image.topic("t").expect("the topic exists"), PartitionId(0))
                 .expect("this broker leads the partition")
         };
         let partition = leader();
@@ -55,8 +56,13 @@ fn leader_epoch_bump_applies_to_open_log() {
                 "the fetch must wait because the partition is empty"
             );
         }
-        let partitions = vec![(partition.key.topic_id, 0)];
-        let request = RaiseLeaderEpochs { broker_id: LOCAL_BROKER, broker_epoch: None, partitions, above_epoch: 6 };
+        let partitions = vec![(partition.key.topic_id, PartitionId(0))];
+        let request = RaiseLeaderEpochs {
+            broker_id: BrokerId(LOCAL_BROKER),
+            broker_epoch: None,
+            partitions,
+            above_epoch: LeaderEpoch(6),
+        };
         api.controller
             .raise_leader_epochs(request)
             .await
@@ -90,7 +96,9 @@ fn reverted_config_does_not_stay_on_a_log_that_was_opened_with_it() {
         };
         let (partitions, before) = (&api.data.partitions, api.controller.image());
         let skipped = set_retention(Some("1000")).await;
-        let partition = partitions.get_leader(skipped.topic("t").expect("the topic exists"), 0).expect("the log opens");
+        let partition = partitions
+            .get_leader(skipped.topic("t").expect("the topic exists"), PartitionId(0))
+            .expect("the log opens");
         let after = set_retention(None).await;
         let default_ms = partition.config().retention_ms;
         // This restores the state that the log has if the stage never sees the image with the short retention.
@@ -136,8 +144,8 @@ fn groups_move_as_brokers_register_and_unregister() {
                 |image: &Arc<Image>| image.broker(broker_id).is_some_and(|broker| broker.fenced == want_fence);
             controller.subscribe().wait_for(is_applied).await.expect("the controller is running");
         };
-        let register = async |broker_id| {
-            let incarnation_id = Uuid::from_u128(broker_id as u128);
+        let register = async |broker_id: BrokerId| {
+            let incarnation_id = Uuid::from_u128(broker_id.0 as u128);
             let request = RegisterBroker {
                 broker_id,
                 incarnation_id,
@@ -154,7 +162,7 @@ fn groups_move_as_brokers_register_and_unregister() {
             send_heartbeat(broker_id, registered.broker_epoch, false).await;
             registered.broker_epoch
         };
-        let epoch = register(REMOTE_BROKER).await;
+        let epoch = register(BrokerId(REMOTE_BROKER)).await;
         let coordinator_of = |group_id: &str| controller.image().coordinator_of(group_id);
         let group_on = |broker| {
             (0..)
@@ -162,14 +170,14 @@ fn groups_move_as_brokers_register_and_unregister() {
                 .find(|id| coordinator_of(id) == Some(broker))
                 .expect("the broker coordinates at least one group")
         };
-        let (local_group, remote_group) = (group_on(LOCAL_BROKER), group_on(REMOTE_BROKER));
+        let (local_group, remote_group) = (group_on(BrokerId(LOCAL_BROKER)), group_on(BrokerId(REMOTE_BROKER)));
         assert_eq!(commit(&local_group).await, Ok(()));
         assert_eq!(commit(&remote_group).await, Err(ErrorCode::NotCoordinator));
         assert_eq!(group_error_codes(address, &remote_group).await, vec![ErrorCode::NotCoordinator.code(); 9]);
 
-        send_heartbeat(REMOTE_BROKER, epoch, true).await;
+        send_heartbeat(BrokerId(REMOTE_BROKER), epoch, true).await;
         controller
-            .unregister_broker(UnregisterBroker { broker_id: REMOTE_BROKER })
+            .unregister_broker(UnregisterBroker { broker_id: BrokerId(REMOTE_BROKER) })
             .await
             .expect("the controller handles the request")
             .expect("the broker is unregistered");
@@ -179,7 +187,7 @@ fn groups_move_as_brokers_register_and_unregister() {
         let pending_join = groups.join(&remote_group, &owner, join());
         tokio::pin!(pending_join);
         assert!(tokio::time::timeout(Duration::ZERO, &mut pending_join).await.is_err());
-        register(REMOTE_BROKER).await;
+        register(BrokerId(REMOTE_BROKER)).await;
         assert_eq!(pending_join.await.error, ErrorCode::NotCoordinator);
         assert_eq!(commit(&local_group).await, Ok(()));
     });

@@ -105,7 +105,7 @@ impl ReplicaRepairer {
                 if logged.insert((partition.key, range.segment, range.to_offset)) {
                     let (from_offset, to_offset) = (range.from_offset, range.to_offset);
                     warn!(
-                        topic = %partition.topic, partition = index, file = range.file_name(), from_offset, to_offset,
+                        topic = %partition.topic, partition = %index, file = range.file_name(), %from_offset, %to_offset,
                         "records are corrupt or missing in the local log; requesting them from other replicas"
                     );
                 }
@@ -130,8 +130,8 @@ impl ReplicaRepairer {
                     };
                     if !partition.ranges_to_repair().iter().any(is_remainder) {
                         info!(
-                            topic = %partition.topic, partition = partition.key.index, file = range.file_name(),
-                            to_offset = range.to_offset, broker = source,
+                            topic = %partition.topic, partition = %partition.key.index, file = range.file_name(),
+                            to_offset = %range.to_offset, broker = %source,
                             "repaired corrupt or missing records from another replica"
                         );
                         self.partitions.metrics().repaired_ranges.inc();
@@ -163,7 +163,7 @@ impl ReplicaRepairer {
             let end = batch_headers(&batches).last().map_or(range.to_offset, |last| last.next_offset());
             if end < range.to_offset {
                 // Only the source's next batch shows whether the rest of the range is a compaction gap.
-                fetched.extend_from_slice(&self.fetch(source, partition.key, (end, -1), 1).await?);
+                fetched.extend_from_slice(&self.fetch(source, partition.key, (end, LeaderEpoch::UNKNOWN), 1).await?);
             }
             if !is_compacted_alike(&range, &fetched) {
                 return Err(RepairFailure::Different);
@@ -193,13 +193,13 @@ impl ReplicaRepairer {
             return Err(RepairFailure::Unavailable);
         }
         let fetch_partition = FetchPartition::default()
-            .with_partition(key.index)
-            .with_fetch_offset(from_offset)
-            .with_last_fetched_epoch(epoch_before)
+            .with_partition(key.index.0)
+            .with_fetch_offset(from_offset.0)
+            .with_last_fetched_epoch(epoch_before.0)
             .with_partition_max_bytes(max_bytes);
         let topic = FetchTopic::default().with_topic_id(key.topic_id).with_partitions(vec![fetch_partition]);
         let broker_epoch = self.controller.image().broker(self.settings.node_id()).map_or(-1, |broker| broker.epoch);
-        let replica = ReplicaState::default().with_replica_id(DEBUGGING_CONSUMER.into());
+        let replica = ReplicaState::default().with_replica_id(DEBUGGING_CONSUMER.0.into());
         let request = FetchRequest::default()
             .with_max_bytes(max_bytes)
             .with_session_epoch(-1)
@@ -247,7 +247,7 @@ impl ReplicaRepairer {
     async fn confirm_records(&self, partition: &Partition, leader: BrokerId, next: &mut Offset) -> bool {
         for _ in 0..MAX_CONFIRMING_FETCHES {
             let Some(from) = partition.next_intact_offset(*next) else { return true };
-            match self.fetch(leader, partition.key, (from, -1), MAX_FETCH_BYTES as i32).await {
+            match self.fetch(leader, partition.key, (from, LeaderEpoch::UNKNOWN), MAX_FETCH_BYTES as i32).await {
                 Ok(batches) => *next = batch_headers(&batches).last().map_or(from, |last| last.next_offset()),
                 // The leader's log ends here, unless it starts at a higher offset that this broker does not know yet.
                 Err(RepairFailure::Absent) => {
@@ -281,9 +281,9 @@ mod tests {
 
     use super::*;
 
-    fn batches(offsets: &[Offset]) -> Vec<u8> {
-        let batch = |offset: &Offset| {
-            let mut builder = BatchBuilder::new().base_offset(*offset);
+    fn batches(offsets: &[i64]) -> Vec<u8> {
+        let batch = |offset: &i64| {
+            let mut builder = BatchBuilder::new().base_offset(Offset(*offset));
             builder.push(0, Some(b"k"), Some(b"v"), &[]);
             builder.build().expect("the batch builds").to_vec()
         };
@@ -294,7 +294,13 @@ mod tests {
     fn compacted_range_is_not_repaired_from_replica_that_compacted_less() {
         // Compaction left only the batch at offset 12 in this range.
         let to_position = batches(&[12]).len() as u64;
-        let range = CorruptRange { segment: 0, from_position: 0, to_position, from_offset: 10, to_offset: 15 };
+        let range = CorruptRange {
+            segment: Offset(0),
+            from_position: 0,
+            to_position,
+            from_offset: Offset(10),
+            to_offset: Offset(15),
+        };
         assert!(is_compacted_alike(&range, &batches(&[12, 15])));
         for other in [&[10][..], &[10, 11], &[10, 12, 15], &[15]] {
             assert!(!is_compacted_alike(&range, &batches(other)), "{other:?}");

@@ -39,8 +39,9 @@ impl LiveSettings {
 
     /// Sets the node ID once it has been read from the data directory or assigned by the cluster.
     pub(crate) fn set_node_id(&self, node_id: BrokerId) {
-        self.static_settings.store(Arc::new(self.static_settings.load().with_node_id(node_id)));
-        self.static_config.store(Arc::new(BrokerConfig { node_id, ..BrokerConfig::clone(&self.static_config.load()) }));
+        self.static_settings.store(Arc::new(self.static_settings.load().with_node_id(node_id.0)));
+        self.static_config
+            .store(Arc::new(BrokerConfig { node_id: node_id.0, ..BrokerConfig::clone(&self.static_config.load()) }));
     }
 
     pub(crate) fn current(&self) -> Arc<Settings> {
@@ -114,7 +115,7 @@ impl LiveSettings {
 
     /// Returns this broker's `node.id`, which never changes once it is assigned.
     pub(crate) fn node_id(&self) -> BrokerId {
-        self.static_config.load().node_id
+        BrokerId(self.static_config.load().node_id)
     }
 
     /// Returns the partition count and replication factor that replace -1 in a topic creation request. The broker

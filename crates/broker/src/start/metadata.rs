@@ -15,6 +15,7 @@ use chronik_metadata::controller::ControllerConfig;
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::Activate;
 use chronik_protocol::Uuid;
+use chronik_protocol::types::{Offset, PartitionId};
 use chronik_quorum::membership::{self, DiscoveryInfo};
 use chronik_quorum::{ControllerHandle, ControllerOptions, Forward, LocalLog, LocalOptions, OpenedLog, run_controller};
 use tokio::time::{Instant, sleep, timeout};
@@ -246,7 +247,7 @@ pub(super) async fn open(
     let controller_options = ControllerOptions { rules, ..ControllerOptions::default() };
     let seeds = seed_addresses(env, config);
     // The metadata log was durable below this offset when the broker last wrote its checkpoint files.
-    let recovery_point = checkpoints.get(META, 0).recovery_point;
+    let recovery_point = checkpoints.get(META, PartitionId(0)).recovery_point;
     let mut node = JoiningNode {
         node_id: dir.identity().node_id,
         directory_id: dir.identity().directory_id,
@@ -267,13 +268,13 @@ pub(super) async fn open(
     OpenedLog::make_private(&*env.disk, &config.data_dir);
     let accepted_end = config.accepted_metadata_end;
     let defaults = LocalOptions::new(dir.last_shutdown()).with_snapshot_bytes(config.metadata_snapshot_bytes);
-    let mut options = LocalOptions { recovery_point, accepted_end, ..defaults };
+    let mut options = LocalOptions { recovery_point, accepted_end: accepted_end.map(Offset), ..defaults };
     let opener = Opener { env, config, dir, peers };
     // The loop runs at most twice, because the empty log that replaces a discarded one is never discarded.
     let UsableLog { opened, member } = loop {
         match opener.try_open(&mut node, options.clone()).await? {
             Some(usable) => break usable,
-            None => options.recovery_point = 0,
+            None => options.recovery_point = Offset(0),
         }
     };
     let HostPort { host, port } = node.address.clone();
@@ -305,7 +306,7 @@ pub(super) async fn open(
             if node.lost_log_cluster_id.is_some() {
                 // The lost metadata log's recovery point is removed from the checkpoint file. Otherwise the next start
                 // would report another loss if the replacement log had not reached that offset yet.
-                checkpoints.remove(META, 0);
+                checkpoints.remove(META, PartitionId(0));
                 checkpoints.write().map_err(StartError::Recovery)?;
             }
             let log = opened.run(member_id, known_members, peers.clone()).await?;

@@ -9,6 +9,7 @@ use chronik_env::Env;
 use chronik_env::block::BlockPool;
 use chronik_env::task::blocking;
 use chronik_metadata::Image;
+use chronik_protocol::types::BrokerId;
 use chronik_quorum::ControllerHandle;
 
 use super::metadata::{self, StartedMetadata};
@@ -82,7 +83,7 @@ pub(super) async fn listen(
     let peers = Peers::new(&env, config)?;
     let listeners = network::bind_all(&env, config).await?;
     let http = network::bind_http(&env, config).await?;
-    let node_id = (config.node_id, config.is_node_id_set);
+    let node_id = (BrokerId(config.node_id), config.is_node_id_set);
     let dir = Arc::new(DataDir::open(env.clone(), &config.data_dir, node_id, config.cluster_id.as_deref())?);
     let checkpoints = Arc::new(Checkpoints::open(dir.clone())?);
     let settings = Arc::new(LiveSettings::new(settings, config.clone(), env.disk.clone()));
@@ -197,7 +198,7 @@ impl Node {
                 partitions: partitions.clone(),
                 fetch_sessions: fetch_sessions.clone(),
                 throttle: ReplicationThrottle::new(ThrottleSide::Leader, settings.clone()),
-                producer_ids: ProducerIds::new(controller.clone(), config.node_id, broker_epoch),
+                producer_ids: ProducerIds::new(controller.clone(), BrokerId(config.node_id), broker_epoch),
                 producer_budget: producer_budget.clone(),
                 timestamp_searches: Arc::new(tokio::sync::Semaphore::new(MAX_TIMESTAMP_SEARCHES)),
                 responses: responses.clone(),
@@ -333,7 +334,7 @@ impl Components {
         let timeout =
             Duration::from_millis(if is_standalone { 0 } else { config.initial_broker_registration_timeout_ms });
         let sasl = config.listeners.iter().filter_map(|listener| listener.sasl.as_ref());
-        lifecycle::publish_min_insync_replicas(controller, config.node_id, min_insync_replicas).await;
+        lifecycle::publish_min_insync_replicas(controller, BrokerId(config.node_id), min_insync_replicas).await;
         lifecycle::create_initial_users(controller, sasl, &env.random, timeout).await?;
         lifecycle::create_initial_topics(controller, initial_topics, settings, timeout).await
     }

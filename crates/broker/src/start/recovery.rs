@@ -7,7 +7,7 @@ use chronik_config::{BrokerConfig, HostPort};
 use chronik_env::Env;
 use chronik_metadata::Image;
 use chronik_metadata::record::QuorumMember;
-use chronik_protocol::types::{BrokerId, PartitionId};
+use chronik_protocol::types::{BrokerId, Offset, PartitionId};
 use chronik_quorum::log::raft::{LogPosition, SurvivingLog};
 use chronik_quorum::membership::{DiscoveryInfo, QuorumView};
 use chronik_quorum::{LocalOptions, OpenError, OpenedLog};
@@ -63,7 +63,7 @@ pub struct RecoveryReport {
     /// highest value.
     pub log_position: LogPosition,
     /// The offset after the last metadata log entry that this node knows to be committed.
-    pub committed_end: i64,
+    pub committed_end: Offset,
     /// The other quorum members, which the recovery removes.
     pub removed_members: Vec<RemovedMember>,
     /// The partitions that will have no leader because all of their ISR and ELR members are on nodes that do not
@@ -114,8 +114,8 @@ pub async fn recover_quorum(env: &Env, config: &BrokerConfig, apply: bool) -> Re
     let dir = Arc::new(dir);
     let checkpoints = Checkpoints::open(dir.clone()).map_err(StartError::from)?;
     let options = LocalOptions {
-        recovery_point: checkpoints.get(META, 0).recovery_point,
-        accepted_end: config.accepted_metadata_end,
+        recovery_point: checkpoints.get(META, PartitionId(0)).recovery_point,
+        accepted_end: config.accepted_metadata_end.map(Offset),
         ..LocalOptions::new(dir.last_shutdown())
     };
     let unusable = |error: OpenError| RecoverError::Unusable(error.into());
@@ -154,21 +154,22 @@ async fn build_report(
     let responses: Vec<_> = responses.into_iter().filter_map(|(_, response)| response).collect();
     let members = || responses.iter().filter(|response| response.cluster_id.as_ref() == Some(&cluster_id));
     check_members(survivor.log_position(), members())?;
-    let is_running = |node_id| members().any(|response| response.node_id == node_id && response.quorum.is_some());
-    let is_surviving = |node_id| node_id == own_member.node_id || is_running(node_id);
+    let is_running =
+        |node_id: BrokerId| members().any(|response| response.node_id == node_id && response.quorum.is_some());
+    let is_surviving = |node_id| node_id == BrokerId(own_member.node_id) || is_running(node_id);
     // The latest voter change may or may not be committed, so a majority must exist under both the latest and the
     // committed voter set.
     if has_majority(image, is_surviving) && has_majority(survivor.committed_image(), is_surviving) {
         return Err(RecoverError::HasMajority);
     }
     let to_removed_member = |member: &QuorumMember| RemovedMember {
-        node_id: member.node_id,
+        node_id: BrokerId(member.node_id),
         address: address_of(member).to_string(),
         is_voter: member.role == QuorumMember::VOTER,
-        is_running: is_running(member.node_id),
+        is_running: is_running(BrokerId(member.node_id)),
     };
     let report = RecoveryReport {
-        node_id: own_member.node_id,
+        node_id: BrokerId(own_member.node_id),
         log_position: survivor.log_position(),
         committed_end: survivor.committed_end(),
         removed_members: other_members.iter().map(to_removed_member).collect(),
@@ -204,7 +205,7 @@ fn has_majority(image: &Image, is_surviving: impl Fn(BrokerId) -> bool) -> bool 
     let (surviving, lost): (Vec<_>, Vec<_>) = image
         .quorum()
         .filter(|member| member.role == QuorumMember::VOTER)
-        .partition(|member| is_surviving(member.node_id));
+        .partition(|member| is_surviving(BrokerId(member.node_id)));
     surviving.len() > lost.len()
 }
 
@@ -212,7 +213,7 @@ fn has_majority(image: &Image, is_surviving: impl Fn(BrokerId) -> bool) -> bool 
 fn leaderless_partitions(image: &Image, is_surviving: impl Fn(BrokerId) -> bool) -> Vec<LeaderlessPartition> {
     let mut partitions = Vec::new();
     for topic in image.topics() {
-        for (partition, metadata) in (0..).zip(topic.partitions()) {
+        for (partition, metadata) in topic.indexed_partitions() {
             let mut replicas = metadata.replicas().iter().copied().filter(|id| is_surviving(*id)).peekable();
             let has_replica = replicas.peek().is_some();
             if !replicas.any(|id| metadata.is_in_isr_or_elr(id)) {
@@ -228,26 +229,32 @@ mod tests {
     use chronik_metadata::Record;
     use chronik_metadata::record::{Id, PartitionRecord, TopicRecord};
     use chronik_protocol::Uuid;
+    use chronik_protocol::types::LeaderEpoch;
 
     use super::*;
 
     fn member(controller: Option<&str>, epoch: i32, offset: i64) -> DiscoveryInfo {
         DiscoveryInfo {
-            node_id: 2,
+            node_id: BrokerId(2),
             directory_id: Uuid::from_u128(2),
             incarnation_id: Uuid::from_u128(2),
             address: ("b".to_owned(), 9092),
             cluster_id: Some("c".to_owned()),
             controller: controller.map(|host| (host.to_owned(), 9092)),
             visible_nodes: Default::default(),
-            quorum: Some(QuorumView { epoch, offset, members: [1, 2, 3].into(), ..QuorumView::default() }),
+            quorum: Some(QuorumView {
+                epoch: LeaderEpoch(epoch),
+                offset: Offset(offset),
+                members: [1, 2, 3].into(),
+                ..QuorumView::default()
+            }),
             is_copy: false,
         }
     }
 
     #[test]
     fn recovery_is_refused_if_controller_or_newer_log_exists() {
-        let own_position = LogPosition { epoch: 4, log_end: 100 };
+        let own_position = LogPosition { epoch: LeaderEpoch(4), log_end: Offset(100) };
         let check = |responses: &[DiscoveryInfo]| check_members(own_position, responses.iter());
         assert!(check(&[]).is_ok());
         assert!(check(&[member(None, 4, 99), member(None, 3, 500)]).is_ok());
@@ -256,7 +263,7 @@ mod tests {
         let result = check(&[member(None, 4, 99), member(Some("a"), 4, 99)]);
         assert!(matches!(result, Err(RecoverError::HasController(reporter)) if reporter == "b:9092"));
         for newer in [member(None, 4, 100), member(None, 5, 3)] {
-            assert!(matches!(check(&[newer]), Err(RecoverError::Behind { node_id: 2, .. })));
+            assert!(matches!(check(&[newer]), Err(RecoverError::Behind { node_id: BrokerId(2), .. })));
         }
     }
 
@@ -266,7 +273,7 @@ mod tests {
         let member = |node_id: i32, role| {
             Record::QuorumMember(QuorumMember { member_id: node_id as u64, node_id, role, ..QuorumMember::default() })
         };
-        image.apply(0, 0, &[member(1, 2), member(2, 2), member(3, 2), member(4, 1)]);
+        image.apply(Offset(0), LeaderEpoch(0), &[member(1, 2), member(2, 2), member(3, 2), member(4, 1)]);
         assert!(has_majority(&image, |id| id < 3));
         assert!(!has_majority(&image, |id| id == 1 || id == 4), "an observer does not count toward a majority");
     }
@@ -283,10 +290,10 @@ mod tests {
             [[&[1], &[1], &[]], [&[2], &[2], &[]], [&[3, 2], &[2], &[3]], [&[2, 1], &[2], &[]], [&[2, 1], &[2], &[1]]];
         let mut image = Image::default();
         let records: Vec<_> = (0..).zip(&partitions).map(partition).collect();
-        image.apply(0, 0, &[vec![Record::Topic(topic)], records].concat());
+        image.apply(Offset(0), LeaderEpoch(0), &[vec![Record::Topic(topic)], records].concat());
         let leaderless_with = |survivors: &[i32]| {
-            let partitions = leaderless_partitions(&image, |id| survivors.contains(&id));
-            partitions.into_iter().map(|lost| (lost.partition, lost.has_replica)).collect::<Vec<_>>()
+            let partitions = leaderless_partitions(&image, |id| survivors.contains(&id.0));
+            partitions.into_iter().map(|lost| (lost.partition.0, lost.has_replica)).collect::<Vec<_>>()
         };
         assert_eq!(leaderless_with(&[1]), [(1, false), (2, false), (3, true)]);
         assert_eq!(leaderless_with(&[1, 3]), [(1, false), (3, true)]);

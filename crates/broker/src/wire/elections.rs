@@ -4,6 +4,7 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::ElectLeadersResponse;
 use chronik_protocol::messages::elect_leaders_request::TopicPartitions;
 use chronik_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
+use chronik_protocol::types::PartitionId;
 
 use super::text;
 
@@ -19,7 +20,7 @@ pub(crate) fn error_response(
     reason: &str,
 ) -> ElectLeadersResponse {
     let topics = requested.into_iter().flatten().map(|topic| {
-        let partitions = topic.partitions.into_iter().map(|index| result(index, error, reason));
+        let partitions = topic.partitions.into_iter().map(|index| result(PartitionId(index), error, reason));
         ReplicaElectionResult::default().with_topic(topic.topic).with_partition_result(partitions.collect())
     });
     let response = ElectLeadersResponse::default().with_replica_election_results(topics.collect());
@@ -27,7 +28,7 @@ pub(crate) fn error_response(
 }
 
 /// Returns the result for one partition. `reason` is omitted if there is no error.
-pub(crate) fn result(index: i32, error: ErrorCode, reason: &str) -> PartitionResult {
+pub(crate) fn result(index: PartitionId, error: ErrorCode, reason: &str) -> PartitionResult {
     let message = (error != ErrorCode::None).then(|| text(reason.to_owned()));
-    PartitionResult::default().with_partition_id(index).with_error_code(error.code()).with_error_message(message)
+    PartitionResult::default().with_partition_id(index.0).with_error_code(error.code()).with_error_message(message)
 }

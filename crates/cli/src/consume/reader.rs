@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
 use chronik_client::{
-    ApiError, Client, ClientError, FetchLimits, Fetcher, GroupMember, OffsetSpec, PartitionId, Unavailability,
+    ApiError, Client, ClientError, FetchLimits, Fetcher, GroupMember, OffsetSpec, TopicPartition, Unavailability,
 };
 use chronik_protocol::error::ErrorCode;
 use tokio::time::{Instant, sleep};
@@ -30,18 +30,18 @@ pub struct Reader<'a> {
     /// Whether the reader is a group member. A member resumes at committed offsets, which retention may have deleted.
     is_member: bool,
     /// The group's committed offsets, at which consumption resumes.
-    committed: BTreeMap<PartitionId, i64>,
+    committed: BTreeMap<TopicPartition, i64>,
     /// The end offset of each partition when consumption started, which is the stopping point for `--exit-at-end`.
-    end_offsets: BTreeMap<PartitionId, i64>,
+    end_offsets: BTreeMap<TopicPartition, i64>,
     /// The time of the last lookup of start offsets.
     last_offset_lookup: Instant,
     pub printed: u64,
     last_record_time: Instant,
     /// The offset to commit for each partition: the one after the last printed record. Records that were fetched but
     /// not printed are excluded.
-    next_offsets: BTreeMap<PartitionId, i64>,
+    next_offsets: BTreeMap<TopicPartition, i64>,
     /// The unavailable partitions for which a warning has been printed.
-    warned: BTreeSet<PartitionId>,
+    warned: BTreeSet<TopicPartition>,
 }
 
 impl<'a> Reader<'a> {
@@ -63,7 +63,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Seeks `partitions` to their start offsets. Partitions that have no leader are retried later.
-    pub async fn start(&mut self, partitions: &[PartitionId]) -> Result<(), CliError> {
+    pub async fn start(&mut self, partitions: &[TopicPartition]) -> Result<(), CliError> {
         self.seek_to_start(partitions).await?;
         if !self.is_started {
             // The time spent looking up offsets does not count toward the idle timeout.
@@ -75,7 +75,7 @@ impl<'a> Reader<'a> {
 
     /// Adds newly discovered partitions at offset 0, regardless of the start position, because all of their records
     /// were produced after consumption started.
-    pub fn add_new_partitions(&mut self, partitions: &[PartitionId]) {
+    pub fn add_new_partitions(&mut self, partitions: &[TopicPartition]) {
         for tp in partitions {
             if !self.fetcher.positions().contains_key(tp) && !self.fetcher.unavailable().contains_key(tp) {
                 self.fetcher.seek(&tp.0, tp.1, 0);
@@ -104,7 +104,7 @@ impl<'a> Reader<'a> {
 
     /// Looks up the start offset of each partition and seeks to it. Partitions whose lookup fails with a retriable
     /// error are marked as unavailable.
-    async fn seek_to_start(&mut self, partitions: &[PartitionId]) -> Result<(), CliError> {
+    async fn seek_to_start(&mut self, partitions: &[TopicPartition]) -> Result<(), CliError> {
         self.last_offset_lookup = Instant::now();
         let first = self.lookup_offsets(partitions, OffsetSpec::Earliest).await?;
         let end_offsets = self.lookup_offsets(partitions, OffsetSpec::Latest).await?;
@@ -139,9 +139,9 @@ impl<'a> Reader<'a> {
 
     async fn lookup_offsets(
         &mut self,
-        partitions: &[PartitionId],
+        partitions: &[TopicPartition],
         spec: OffsetSpec,
-    ) -> Result<BTreeMap<PartitionId, i64>, CliError> {
+    ) -> Result<BTreeMap<TopicPartition, i64>, CliError> {
         let queries: Vec<_> = partitions.iter().map(|(topic, p)| (topic.clone(), *p, spec)).collect();
         let results = match self.client.list_offsets_once(&queries, self.options.isolation).await {
             Ok(results) => results,
@@ -183,7 +183,7 @@ impl<'a> Reader<'a> {
 
     /// Returns whether a partition has been read to its initial end offset. Partitions discovered after startup have no
     /// such offset and count as fully read.
-    fn is_fully_read(&self, tp: &PartitionId) -> bool {
+    fn is_fully_read(&self, tp: &TopicPartition) -> bool {
         match (self.fetcher.positions().get(tp), self.end_offsets.get(tp)) {
             (Some(offset), Some(end)) => offset >= end,
             (offset, _) => offset.is_some(),
@@ -191,7 +191,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the unavailable partitions that may still have unread records.
-    fn unread_partitions(&self) -> impl Iterator<Item = (&PartitionId, &Unavailability)> {
+    fn unread_partitions(&self) -> impl Iterator<Item = (&TopicPartition, &Unavailability)> {
         self.fetcher.unavailable().iter().filter(|(tp, _)| !self.is_fully_read(tp))
     }
 
@@ -230,7 +230,7 @@ impl<'a> Reader<'a> {
             return Ok(());
         }
         let unavailable = self.fetcher.unavailable().keys();
-        let unpositioned: Vec<PartitionId> =
+        let unpositioned: Vec<TopicPartition> =
             unavailable.filter(|p| !self.fetcher.positions().contains_key(*p)).cloned().collect();
         if !unpositioned.is_empty() && self.last_offset_lookup.elapsed() >= RETRY_BACKOFF {
             self.seek_to_start(&unpositioned).await?;
@@ -265,7 +265,7 @@ impl<'a> Reader<'a> {
                 }
                 print(&mut out, &tp.0, tp.1, &record)?;
                 printed += 1;
-                next = Some(record.offset + 1);
+                next = Some(record.offset.0 + 1);
             }
             read_to.extend(next.map(|next| (tp, next)));
         }
@@ -282,7 +282,7 @@ impl<'a> Reader<'a> {
 
     /// Resets partitions whose position is out of range to the configured start position, and prints a warning for
     /// each.
-    async fn reset_offsets(&mut self, out_of_range: &[PartitionId]) -> Result<(), CliError> {
+    async fn reset_offsets(&mut self, out_of_range: &[TopicPartition]) -> Result<(), CliError> {
         if out_of_range.is_empty() {
             return Ok(());
         }
@@ -318,7 +318,7 @@ impl<'a> Reader<'a> {
             )));
         }
         self.warned.retain(|tp| unavailable.contains_key(tp));
-        let is_new = |tp: &PartitionId, unavailability: &Unavailability| {
+        let is_new = |tp: &TopicPartition, unavailability: &Unavailability| {
             // With `--exit-at-end`, no warning is printed for a partition that has timed out, because the final error
             // lists it.
             let is_abandoned = self.options.exit_at_end && self.has_timed_out(unavailability);
@@ -348,12 +348,12 @@ impl<'a> Reader<'a> {
     }
 }
 
-fn partition_label((topic, partition): &PartitionId) -> String {
+fn partition_label((topic, partition): &TopicPartition) -> String {
     format!("{topic} partition {partition}")
 }
 
 /// Formats unavailable partitions grouped by topic and reason: `t partitions 0, 2: REASON; u partition 1: REASON`.
-fn format_unavailable(unavailable: &[(PartitionId, Unavailability)]) -> String {
+fn format_unavailable(unavailable: &[(TopicPartition, Unavailability)]) -> String {
     let mut grouped: BTreeMap<(&str, String), Vec<i32>> = BTreeMap::new();
     for ((topic, partition), unavailability) in unavailable {
         grouped.entry((topic, unavailability.reason.to_string())).or_default().push(*partition);

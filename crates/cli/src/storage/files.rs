@@ -193,7 +193,7 @@ impl BatchReader {
             )));
         }
         self.position += size as u64;
-        self.next_offset = header.next_offset();
+        self.next_offset = header.next_offset().0;
         Ok(Batch { position, header, bytes: bytes.into() })
     }
 }

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use chronik_env::real::RealDisk;
 use chronik_protocol::batch::HEADER_LEN;
 use chronik_protocol::records::{self, Limits};
+use chronik_protocol::types::{Offset, PartitionId};
 use chronik_storage::checkpoint::{self, Offsets};
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Map, Value, json};
@@ -73,8 +74,8 @@ fn run_info(args: &Info, output: Output) -> Result<(), CliError> {
     let recovery_points = read_checkpoint(&dir.path, checkpoint::RECOVERY_POINT)?;
     let mut report = Report::new(&["topic", "partition", "segments", "bytes", "log_start_offset", "recovery_point"]);
     for p in &dir.partitions {
-        let key = (p.topic.clone(), p.partition);
-        let first = p.segments.first().map(|segment| segment.base_offset);
+        let key = (p.topic.clone(), PartitionId(p.partition));
+        let first = p.segments.first().map(|segment| Offset(segment.base_offset));
         report.add_row(vec![
             json!(p.topic),
             json!(p.partition),
@@ -141,7 +142,8 @@ fn run_check(args: &Check, output: Output) -> Result<(), CliError> {
         if !args.partitions.is_empty() && unknown.remove(name(p).as_str()).is_none() {
             continue;
         }
-        let recovery_point = recovery_points.get(&(p.topic.clone(), p.partition)).copied().unwrap_or(0);
+        let recovery_point =
+            recovery_points.get(&(p.topic.clone(), PartitionId(p.partition))).copied().unwrap_or(Offset(0));
         check_partition(&dir, p, recovery_point, &progress, &mut report)?;
     }
     for name in unknown.keys() {
@@ -154,7 +156,7 @@ fn run_check(args: &Check, output: Output) -> Result<(), CliError> {
 fn check_partition(
     dir: &DataDir,
     partition: &PartitionDir,
-    recovery_point: i64,
+    recovery_point: Offset,
     progress: &Progress,
     report: &mut Report,
 ) -> Result<(), CliError> {
@@ -178,7 +180,7 @@ fn check_partition(
                         Ok(()) => {
                             batches += 1;
                             record_count += u64::try_from(batch.header.records_count).unwrap_or(0);
-                            end = batch.header.next_offset();
+                            end = batch.header.next_offset().0;
                             continue;
                         }
                         Err(e) => (batch.position, e.to_string()),
@@ -194,7 +196,7 @@ fn check_partition(
             );
             // After an unclean shutdown, invalid data in the last segment beyond the recovery point may be a torn
             // write. Log recovery handles it at the next startup, so it is not reported as corruption.
-            let is_tail = index + 1 == partition.segments.len() && end >= recovery_point && !dir.clean;
+            let is_tail = index + 1 == partition.segments.len() && recovery_point <= end && !dir.clean;
             if !is_tail {
                 report.add_failure(name, &location);
                 return Ok(());

@@ -224,8 +224,9 @@ fn partition_that_is_created_below_the_minimum_isr_has_its_other_replicas_in_the
 /// Returns a cluster of three brokers in which `t-0` is in leader epoch 2, so that logs can end in different epochs.
 fn cluster_in_epoch_2() -> Controller {
     let mut controller = cluster(3);
-    let partitions = vec![(controller.pending_image().topic("t").expect("the topic exists").id, 0)];
-    let request = RaiseLeaderEpochs { broker_id: 1, broker_epoch: None, partitions, above_epoch: 1 };
+    let partitions = vec![(controller.pending_image().topic("t").expect("the topic exists").id, PartitionId(0))];
+    let request =
+        RaiseLeaderEpochs { broker_id: BrokerId(1), broker_epoch: None, partitions, above_epoch: LeaderEpoch(1) };
     assert_eq!(controller.handle(1, Request::RaiseLeaderEpochs(request)).response, Response::RaiseLeaderEpochs(Ok(1)));
     controller
 }
@@ -235,13 +236,13 @@ fn cluster_in_epoch_2() -> Controller {
 fn leader_after_crash(before: &Controller, elr: &[BrokerId], logs: [(LeaderEpoch, Offset); 3]) -> BrokerId {
     let mut controller = restart_controller(before);
     advance_time(&mut controller, 0, SESSION_MS, &[]);
-    assert_eq!(state(&controller), (-1, vec![], elr.to_vec()));
+    assert_eq!(state(&controller), (-1, vec![], BrokerId::to_integers(elr)));
     assert!([1, 2, 3].iter().all(|id| try_register(&mut controller, *id, RESTARTED)));
     advance_time(&mut controller, SESSION_MS, SESSION_MS, &[1, 2, 3]);
     for (id, (last_epoch, end_offset)) in (1..).zip(logs) {
-        report_logs(&mut controller, SESSION_MS, id, LogSummary { last_epoch, ..crashed(end_offset) });
+        report_logs(&mut controller, SESSION_MS, id, LogSummary { last_epoch, ..crashed(end_offset.0) });
     }
-    state(&controller).0
+    BrokerId(state(&controller).0)
 }
 
 /// This is a known case of data loss. Leader epoch 2 starts at offset 50, and broker 1 has truncated its log at a
@@ -251,13 +252,34 @@ fn last_isr_member_that_truncated_into_an_earlier_epoch_beats_complete_replicas(
     let mut controller = cluster_in_epoch_2();
     controller.handle(1, set_configs(ConfigResource::Broker(None), &[("min.insync.replicas", Some("1"))]));
     advance_time(&mut controller, 0, SESSION_MS, &[1]);
-    assert_eq!(leader_after_crash(&controller, &[1], [(2, 60), (2, 100), (2, 100)]), 2);
-    assert_eq!(leader_after_crash(&controller, &[1], [(0, 10), (2, 100), (2, 100)]), 1);
+    assert_eq!(
+        leader_after_crash(
+            &controller,
+            &[BrokerId(1)],
+            [(LeaderEpoch(2), Offset(60)), (LeaderEpoch(2), Offset(100)), (LeaderEpoch(2), Offset(100))]
+        ),
+        2
+    );
+    assert_eq!(
+        leader_after_crash(
+            &controller,
+            &[BrokerId(1)],
+            [(LeaderEpoch(0), Offset(10)), (LeaderEpoch(2), Offset(100)), (LeaderEpoch(2), Offset(100))]
+        ),
+        1
+    );
 }
 
 /// This is a known case of data loss. Broker 2 was restored from a copy that ends in uncommitted records of leader
 /// epoch 1. The leader of epoch 2 has since committed 100 records of epoch 0, and has appended none.
 #[test]
 fn restored_copy_with_an_uncommitted_later_epoch_beats_complete_replicas() {
-    assert_eq!(leader_after_crash(&cluster_in_epoch_2(), &[1, 2, 3], [(0, 100), (1, 50), (0, 100)]), 2);
+    assert_eq!(
+        leader_after_crash(
+            &cluster_in_epoch_2(),
+            &[1, 2, 3].map(BrokerId),
+            [(LeaderEpoch(0), Offset(100)), (LeaderEpoch(1), Offset(50)), (LeaderEpoch(0), Offset(100))]
+        ),
+        2
+    );
 }

@@ -51,7 +51,7 @@ pub struct CommittedLog(BTreeMap<Offset, Image>);
 impl CommittedLog {
     /// Returns the offset of the next entry to append.
     pub fn end(&self) -> Offset {
-        self.0.last_key_value().map_or(0, |(offset, _)| offset + 1)
+        self.0.last_key_value().map_or(Offset(0), |(offset, _)| *offset + 1)
     }
 
     /// Continues the reconstruction of the metadata log from `image`, skipping earlier entries that are no longer

@@ -34,7 +34,7 @@ impl AckedWrite {
             AckedWrite::Topic(name) => Some(image.topic(name)?.partitions().len() as i64),
             AckedWrite::Config { topic, key } => image.topic_configs(topic).get(*key)?.parse().ok(),
             AckedWrite::Committed { group_id, topic, partition } => {
-                Some(image.group(group_id)?.offset(image.topic(topic)?.id, *partition)?.offset)
+                Some(image.group(group_id)?.offset(image.topic(topic)?.id, *partition)?.offset.0)
             }
         }
     }
@@ -124,7 +124,7 @@ impl MetadataChecker {
     pub fn read_log(&mut self, log: &dyn MetadataLog) -> Vec<String> {
         let image = log.image();
         let Some(cluster_id) = image.cluster_id() else { return Vec::new() };
-        let end = self.clusters.get(cluster_id).map_or(0, |cluster| cluster.committed.end());
+        let end = self.clusters.get(cluster_id).map_or(Offset(0), |cluster| cluster.committed.end());
         if image.offset() < end {
             return Vec::new();
         }
@@ -158,7 +158,7 @@ impl MetadataChecker {
     /// none.
     pub fn newest_offset(&self, node: &str) -> Offset {
         let cluster = self.nodes.get(node).and_then(|node| self.clusters.get(&node.cluster_id));
-        cluster.and_then(|cluster| cluster.newest.as_ref()).map_or(-1, |newest| newest.offset())
+        cluster.and_then(|cluster| cluster.newest.as_ref()).map_or(Offset::UNKNOWN, |newest| newest.offset())
     }
 
     /// Checks, in the cluster of `node`, that the broker that accepted a consumer group request was that group's
@@ -294,7 +294,7 @@ impl ClusterHistory {
     }
 
     fn check_topic(&mut self, topic: &chronik_metadata::Topic, offset: Offset, violations: &mut Vec<String>) {
-        for (index, partition) in (0..).zip(topic.partitions()).filter(|(_, partition)| partition.leader >= 0) {
+        for (index, partition) in topic.indexed_partitions().filter(|(_, partition)| partition.leader >= 0) {
             let key = (topic.id, index, partition.leader_epoch);
             let leader = *self.leaders.entry(key).or_insert(partition.leader);
             if leader != partition.leader {
@@ -347,7 +347,7 @@ fn check_monotonic(earlier: &Image, later: &Image) -> Vec<String> {
             violations.push(format!("{id}: {} decreased from {before} to {after}", what()));
         }
     };
-    check("M8", &|| "the controller epoch".into(), earlier.epoch().into(), later.epoch().into());
+    check("M8", &|| "the controller epoch".into(), earlier.epoch().0.into(), later.epoch().0.into());
     check("M8", &|| "the next producer ID".into(), earlier.next_producer_id(), later.next_producer_id());
     for broker in earlier.brokers() {
         let epoch = later.broker(broker.id).map_or(broker.epoch, |broker| broker.epoch);
@@ -360,9 +360,9 @@ fn check_monotonic(earlier: &Image, later: &Image) -> Vec<String> {
         check("M4", &|| format!("the number of partitions of {name}"), before as i64, after as i64);
         for (index, (before, after)) in topic.partitions().iter().zip(now.partitions()).enumerate() {
             let label = |what: &str| format!("the {what} of {name}-{index}");
-            check("M8", &|| label("leader epoch"), before.leader_epoch.into(), after.leader_epoch.into());
+            check("M8", &|| label("leader epoch"), before.leader_epoch.0.into(), after.leader_epoch.0.into());
             check("M8", &|| label("partition epoch"), before.partition_epoch.into(), after.partition_epoch.into());
-            check("D8", &|| label("log start offset"), before.log_start_offset, after.log_start_offset);
+            check("D8", &|| label("log start offset"), before.log_start_offset.0, after.log_start_offset.0);
         }
     }
     for (group_id, group) in earlier.groups() {

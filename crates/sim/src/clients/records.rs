@@ -277,7 +277,7 @@ pub(super) fn decode_batches(mut batches: &[u8]) -> Result<(Vec<records::Record>
         {
             decoded.push(record.map_err(|e| e.to_string())?);
         }
-        (batches, next_offset) = (rest, Some(header.next_offset()));
+        (batches, next_offset) = (rest, Some(header.next_offset().0));
     }
     Ok((decoded, next_offset))
 }
@@ -285,7 +285,10 @@ pub(super) fn decode_batches(mut batches: &[u8]) -> Result<(Vec<records::Record>
 fn decode(partition: i32, batches: &[u8]) -> Result<Vec<(Position, RecordId)>, String> {
     let identify = |record: records::Record| {
         let (producer, number) = std::str::from_utf8(record.key.as_deref()?).ok()?.split_once(':')?;
-        Some(((partition, record.offset), RecordId { producer: producer.parse().ok()?, number: number.parse().ok()? }))
+        Some((
+            (partition, record.offset.0),
+            RecordId { producer: producer.parse().ok()?, number: number.parse().ok()? },
+        ))
     };
     let identified: Option<_> = decode_batches(batches)?.0.into_iter().map(identify).collect();
     identified.ok_or_else(|| "a record has an unexpected key".to_owned())

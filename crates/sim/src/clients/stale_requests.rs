@@ -82,7 +82,7 @@ async fn send_stale_requests(
 fn requests((incarnation, since): &Incarnation, image: &Image) -> Vec<Request> {
     let (broker_id, broker_epoch) = (incarnation.id, incarnation.epoch);
     let mut requests = vec![Request::AllocateProducerIds(AllocateProducerIds { broker_id, broker_epoch, count: 1 })];
-    requests.extend(image.quorum().find(|member| member.node_id == broker_id).map(|member| {
+    requests.extend(image.quorum().find(|member| BrokerId(member.node_id) == broker_id).map(|member| {
         Request::RegisterBroker(RegisterBroker {
             broker_id,
             incarnation_id: incarnation.incarnation_id,
@@ -93,7 +93,7 @@ fn requests((incarnation, since): &Incarnation, image: &Image) -> Vec<Request> {
         })
     }));
     let mut partitions =
-        image.topics().flat_map(|topic| (0..).zip(topic.partitions()).map(move |entry| (topic.id, entry)));
+        image.topics().flat_map(|topic| topic.indexed_partitions().map(move |entry| (topic.id, entry)));
     if let Some((topic_id, (partition, state))) = partitions.find(|(_, (_, partition))| partition.leader == broker_id) {
         requests.push(Request::AlterPartition(AlterPartition {
             broker_id,

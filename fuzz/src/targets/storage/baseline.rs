@@ -10,7 +10,7 @@ use chronik_env::fs::{Disk, read_file, replace_file};
 use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::batch::{BatchHeader, Compression, HEADER_LEN};
 use chronik_protocol::builder::BatchBuilder;
-use chronik_protocol::types::TopicId;
+use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use chronik_storage::unclean::{self, UncleanPartitions};
 use chronik_storage::{CheckpointedOffsets, LastShutdown, Log, LogOptions, checkpoint};
 
@@ -41,7 +41,10 @@ impl Baseline {
             .and_then(|()| disk.sync_dir(Path::new("/")))
             .expect("disk I/O succeeds");
         write_log(&disk);
-        let offsets = BTreeMap::from([(("events".to_owned(), 0), 20), (("other.topic".to_owned(), 12), 7_000_000_000)]);
+        let offsets = BTreeMap::from([
+            (("events".to_owned(), PartitionId(0)), Offset(20)),
+            (("other.topic".to_owned(), PartitionId(12)), Offset(7_000_000_000)),
+        ]);
         let path = Path::new(DATA_DIR).join(checkpoint::RECOVERY_POINT);
         checkpoint::write_offsets(&disk, &path, &offsets).expect("disk I/O succeeds");
 
@@ -54,7 +57,7 @@ impl Baseline {
         let rewritten = files.iter().find(|(name, _)| name.ends_with(".log")).cloned();
         files.extend(rewritten.map(|(name, contents)| (name + ".swap", contents)));
         files.push((checkpoint::RECOVERY_POINT.to_owned(), contents(&disk, &path)));
-        let marked = BTreeSet::from([(TOPIC_ID, 0), (TOPIC_ID, 12)]);
+        let marked = BTreeSet::from([(TOPIC_ID, PartitionId(0)), (TOPIC_ID, PartitionId(12))]);
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
         UncleanPartitions::create(shared, Path::new(DATA_DIR), marked).expect("disk I/O succeeds");
         let path = Path::new(DATA_DIR).join(unclean::FILE_NAME);
@@ -85,7 +88,7 @@ fn write_log(disk: &SimDisk) {
     for n in 0..12_i32 {
         let mut builder = BatchBuilder::new()
             .base_offset(log.log_end_offset())
-            .leader_epoch(n / 4)
+            .leader_epoch(LeaderEpoch(n / 4))
             .compression(CODECS[n as usize % CODECS.len()], None);
         if n % 3 != 0 {
             builder = builder.producer(i64::from(n % 2) + 7, 0, n);
@@ -109,7 +112,7 @@ fn corrupt_ranges_file(disk: &SimDisk) -> Vec<u8> {
         read_file(&disk, &first, 1 << 20).expect("disk I/O succeeds").expect("the first segment starts at offset 0");
     contents[HEADER_LEN + 3] ^= 1;
     replace_file(&disk, &first, &contents).expect("disk I/O succeeds");
-    let checkpointed = CheckpointedOffsets { log_start_offset: 0, recovery_point: 36 };
+    let checkpointed = CheckpointedOffsets { log_start_offset: Offset(0), recovery_point: Offset(36) };
     let ranges_path = log_dir().join(CORRUPT_RANGES_FILE);
     // An invalid list of corrupt ranges (`damaged-ranges`) forces recovery to scan the whole log.
     replace_file(&disk, &ranges_path, b"?").expect("disk I/O succeeds");

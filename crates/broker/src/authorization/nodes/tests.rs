@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use chronik_metadata::Record;
 use chronik_metadata::record::AclRecord;
+use chronik_protocol::types::{LeaderEpoch, Offset};
 
 use super::*;
 use crate::peers::Peers;
@@ -42,7 +43,7 @@ fn image_with_acls(acls: &[(i32, &str, i32, &str)]) -> Image {
         Record::Acl(AclRecord { resource_type, pattern_type, resource_name, principal, host, operation, permission })
     };
     let mut image = Image::default();
-    image.apply(0, 0, &acls.iter().map(record).collect::<Vec<_>>());
+    image.apply(Offset(0), LeaderEpoch(0), &acls.iter().map(record).collect::<Vec<_>>());
     image
 }
 

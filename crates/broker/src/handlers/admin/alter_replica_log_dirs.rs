@@ -30,14 +30,14 @@ pub(crate) fn handle(cx: &Context<'_>, request: AlterReplicaLogDirsRequest) -> A
         for topic in requested_dir.topics {
             let (metadata, name_len) = (image.topic(&topic.name), topic.name.len());
             let topic_results = results.entry(topic.name).or_default();
-            for index in topic.partitions {
+            for index in topic.partitions.into_iter().map(PartitionId) {
                 let moved = check(metadata, dir_status, name_len, index);
                 topic_results.insert(index, moved.err().map_or(0, ErrorCode::code));
             }
         }
     }
     let results = results.into_iter().map(|(name, partitions)| {
-        let partition = |(index, error)| {
+        let partition = |(PartitionId(index), error)| {
             AlterReplicaLogDirPartitionResult::default().with_partition_index(index).with_error_code(error)
         };
         let partitions = partitions.into_iter().map(partition).collect();

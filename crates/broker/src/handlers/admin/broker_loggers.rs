@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use chronik_config::ConfigSource;
 use chronik_protocol::StrBytes;
 use chronik_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use chronik_protocol::types::BrokerId;
 use tracing::warn;
 
 use super::Context;
@@ -26,7 +27,7 @@ pub(super) fn describe(
     if broker_id.is_empty() {
         return Err("Broker id must not be empty".into());
     }
-    match broker_id.parse::<i32>() {
+    match broker_id.parse::<BrokerId>() {
         Err(_) => return Err(format!("Broker id must be an integer, but it is: {broker_id}")),
         Ok(id) if id != node_id => {
             return Err(format!("Unexpected broker id, expected {node_id} but received {broker_id}"));
@@ -70,12 +71,12 @@ pub(super) fn alter(
 }
 
 fn validate(
-    node_id: i32,
+    node_id: BrokerId,
     broker_id: &str,
     operations: &[(String, Operation)],
     loggers: &BTreeMap<String, LogLevel>,
 ) -> Result<Vec<LevelChange>, AlterConfigError> {
-    match broker_id.parse::<i32>() {
+    match broker_id.parse::<BrokerId>() {
         Err(_) => return Err(invalid_request(format!("Node id must be an integer, but it is: {broker_id}"))),
         Ok(id) if id != node_id => {
             return Err(invalid_request(format!("Unexpected node id. Expected {node_id}, but received {broker_id}")));
@@ -120,7 +121,7 @@ mod tests {
         let loggers = ["a", ROOT_LOGGER].map(|name| (name.to_owned(), LogLevel::Info)).into();
         let operations: Vec<_> =
             operations.iter().map(|(name, operation)| ((*name).to_owned(), operation.clone())).collect();
-        validate(1, broker_id, &operations, &loggers)
+        validate(BrokerId(1), broker_id, &operations, &loggers)
     }
 
     fn set(level: &str) -> Operation {

@@ -11,6 +11,7 @@ use chronik_config::{
 use chronik_metadata::Image;
 use chronik_metadata::request::{ConfigResource, MAX_CHANGES, ResourceChanges, SetConfigs};
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::types::BrokerId;
 use chronik_quorum::SubmitError;
 use tokio::sync::oneshot;
 use tracing::warn;
@@ -109,7 +110,7 @@ fn missing_result_error() -> AlterConfigError {
 /// Returns the type and name of a resource, with a broker ID in its canonical spelling.
 fn resource_key(alteration: &ResourceAlteration) -> (i8, String) {
     let ResourceAlteration { resource_type, resource_name, .. } = alteration;
-    let broker_id = resource_name.parse::<i32>().ok().filter(|_| [BROKER, BROKER_LOGGER].contains(resource_type));
+    let broker_id = resource_name.parse::<BrokerId>().ok().filter(|_| [BROKER, BROKER_LOGGER].contains(resource_type));
     (*resource_type, broker_id.map_or_else(|| resource_name.clone(), |id| id.to_string()))
 }
 

@@ -4,6 +4,7 @@ use chronik_metadata::request::{CreatePartitions, CreatePartitionsResult, NewPar
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use chronik_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
+use chronik_protocol::types::BrokerId;
 
 use super::Context;
 use crate::handlers::{QUOTA_EXCEEDED, TIMEOUT_NOT_POSITIVE, text, wire_name};
@@ -26,7 +27,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: CreatePartitionsRequest) -
         assignments: topic
             .assignments
             .as_ref()
-            .map(|a| a.iter().map(|a| a.broker_ids.iter().map(|b| b.0).collect()).collect()),
+            .map(|a| a.iter().map(|a| a.broker_ids.iter().map(|b| BrokerId(b.0)).collect()).collect()),
     });
     let image = cx.broker.controller.image();
     // An unknown topic or an invalid count is not charged to the mutation quota, because the controller will reject it.

@@ -9,6 +9,7 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::create_topics_request::CreatableTopic;
 use chronik_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use chronik_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
+use chronik_protocol::types::{BrokerId, PartitionId};
 
 use super::Context;
 use super::config_changes::warn_about_ignored_configs;
@@ -86,7 +87,7 @@ fn validate(cx: &Context<'_>, topic: &CreatableTopic) -> Result<NewTopic, String
         assignments: topic
             .assignments
             .iter()
-            .map(|a| (a.partition_index, a.broker_ids.iter().map(|b| b.0).collect()))
+            .map(|a| (PartitionId(a.partition_index), a.broker_ids.iter().map(|b| BrokerId(b.0)).collect()))
             .collect(),
         configs,
     })

@@ -24,7 +24,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DescribeLogDirsRequest) ->
     let filter: PartitionFilter = request.topics.map(|topics| {
         let mut filter = BTreeMap::<_, BTreeSet<_>>::new();
         for topic in topics {
-            filter.entry(topic.topic.to_string()).or_default().extend(topic.partitions);
+            filter.entry(topic.topic.to_string()).or_default().extend(topic.partitions.into_iter().map(PartitionId));
         }
         filter
     });
@@ -76,10 +76,11 @@ fn describe_topic(
 ) -> io::Result<DescribeLogDirsTopic> {
     let partition = |index| {
         let bytes = partitions.log_bytes(topic, index)?;
-        let described = DescribeLogDirsPartition::default().with_partition_index(index);
+        let described = DescribeLogDirsPartition::default().with_partition_index(index.0);
         Ok(described.with_partition_size(i64::try_from(bytes).unwrap_or(i64::MAX)))
     };
-    let partitions = (0..topic.partitions().len() as PartitionId).filter(|index| is_requested(*index)).map(partition);
+    let partitions =
+        PartitionId::range(topic.partitions().len() as i32).filter(|index| is_requested(*index)).map(partition);
     let partitions = partitions.collect::<io::Result<_>>()?;
     Ok(DescribeLogDirsTopic::default().with_name(wire_name(topic.name())).with_partitions(partitions))
 }

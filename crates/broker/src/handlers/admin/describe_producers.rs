@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet};
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
 use chronik_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
+use chronik_protocol::types::PartitionId;
 
 use super::Context;
 use crate::partitions::Partitions;
@@ -23,8 +24,8 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DescribeProducersRequest) 
                 continue;
             }
             let response = PartitionResponse::default().with_partition_index(index).with_error_message(None);
-            let partition = match topic.filter(|topic| topic.partition(index).is_some()) {
-                Some(topic) => cx.broker.partitions.open(topic, index, Partitions::get_leader).await,
+            let partition = match topic.filter(|topic| topic.partition(PartitionId(index)).is_some()) {
+                Some(topic) => cx.broker.partitions.open(topic, PartitionId(index), Partitions::get_leader).await,
                 None => Err(ErrorCode::UnknownTopicOrPartition),
             };
             partitions.push(match partition {
@@ -36,7 +37,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DescribeProducersRequest) 
                             .with_last_sequence(state.batches.back().map_or(-1, |batch| batch.last_sequence))
                             .with_last_timestamp(state.last_timestamp)
                             .with_coordinator_epoch(state.coordinator_epoch)
-                            .with_current_txn_start_offset(state.current_txn_first_offset)
+                            .with_current_txn_start_offset(state.current_txn_first_offset.0)
                     };
                     all.iter().map(state).collect()
                 })),

@@ -9,6 +9,7 @@ use chronik_metadata::request::ElectLeaders;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use chronik_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
+use chronik_protocol::types::PartitionId;
 
 use super::Context;
 use crate::wire::elections::{error_response, result};
@@ -33,7 +34,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ElectLeadersRequest) -> El
     let mut partitions = BTreeSet::new();
     for requested in request.topic_partitions.iter().flatten() {
         let (topic, mut unknown) = (image.topic(&requested.topic), Vec::new());
-        for &index in &requested.partitions {
+        for index in requested.partitions.iter().copied().map(PartitionId) {
             match topic.filter(|topic| topic.partition(index).is_some()) {
                 Some(topic) => drop(partitions.insert((topic.id, index))),
                 None => unknown.push(result(index, ErrorCode::UnknownTopicOrPartition, "No such topic or partition.")),

@@ -13,7 +13,7 @@ use chronik_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse,
 };
-use chronik_protocol::types::MAX_TOPIC_NAME;
+use chronik_protocol::types::{BrokerId, MAX_TOPIC_NAME, PartitionId};
 use tracing::info;
 
 use super::Context;
@@ -32,8 +32,8 @@ pub(crate) async fn alter(
         let name: String = topic.name.chars().take(MAX_TOPIC_NAME + 1).collect();
         topic.partitions.iter().map(move |partition| Reassignment {
             topic: name.clone(),
-            partition: partition.partition_index,
-            replicas: partition.replicas.as_ref().map(|ids| ids.iter().map(|id| id.0).collect()),
+            partition: PartitionId(partition.partition_index),
+            replicas: partition.replicas.as_ref().map(|ids| ids.iter().map(|id| BrokerId(id.0)).collect()),
         })
     });
     let alteration =
@@ -71,11 +71,11 @@ pub(crate) async fn alter(
 pub(crate) fn list(cx: &Context<'_>, request: ListPartitionReassignmentsRequest) -> ListPartitionReassignmentsResponse {
     let image = cx.broker.controller.image();
     let topics: Vec<_> = match &request.topics {
-        None => image.topics().filter_map(|topic| ongoing(topic, (0..).zip(topic.partitions()))).collect(),
+        None => image.topics().filter_map(|topic| ongoing(topic, topic.indexed_partitions())).collect(),
         Some(requested) => {
             let ongoing_of = |requested: &ListPartitionReassignmentsTopics| {
                 let topic = image.topic(&requested.name)?;
-                let indexes = requested.partition_indexes.iter().copied();
+                let indexes = requested.partition_indexes.iter().copied().map(PartitionId);
                 ongoing(topic, indexes.filter_map(|index| Some((index, topic.partition(index)?))))
             };
             requested.iter().filter_map(ongoing_of).collect()
@@ -86,12 +86,12 @@ pub(crate) fn list(cx: &Context<'_>, request: ListPartitionReassignmentsRequest)
 
 fn ongoing<'a>(
     topic: &Topic,
-    partitions: impl Iterator<Item = (i32, &'a Partition)>,
+    partitions: impl Iterator<Item = (PartitionId, &'a Partition)>,
 ) -> Option<OngoingTopicReassignment> {
     let moving = partitions.filter(|(_, state)| state.is_reassigning());
-    let partition = |(index, state): (i32, &Partition)| {
+    let partition = |(index, state): (PartitionId, &Partition)| {
         OngoingPartitionReassignment::default()
-            .with_partition_index(index)
+            .with_partition_index(index.0)
             .with_replicas(wire_ids(state.replicas()))
             .with_adding_replicas(wire_ids(state.adding()))
             .with_removing_replicas(wire_ids(state.removing()))

@@ -3,12 +3,13 @@
 
 use chronik_metadata::request::UnregisterBroker;
 use chronik_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use chronik_protocol::types::BrokerId;
 
 use super::Context;
 use crate::handlers::text;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
-    let request = UnregisterBroker { broker_id: request.broker_id.0 };
+    let request = UnregisterBroker { broker_id: BrokerId(request.broker_id.0) };
     let response = UnregisterBrokerResponse::default();
     match cx.broker.controller.unregister_broker(request).await {
         Ok(Ok(())) => response.with_error_message(None),

@@ -49,7 +49,7 @@ fn with_features(response: ApiVersionsResponse, cx: &Context<'_>) -> ApiVersions
     };
     response
         .with_supported_features(FEATURES.iter().filter(is_reported).map(supported).collect())
-        .with_finalized_features_epoch(image.offset())
+        .with_finalized_features_epoch(image.offset().0)
         .with_finalized_features(FEATURES.iter().filter_map(finalized).collect())
 }
 

@@ -3,7 +3,8 @@
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_cluster_response::DescribeClusterBroker;
-use chronik_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
+use chronik_protocol::messages::{BrokerId as WireBrokerId, DescribeClusterRequest, DescribeClusterResponse};
+use chronik_protocol::types::BrokerId;
 
 use super::Context;
 use crate::handlers::{operations, text};
@@ -33,7 +34,7 @@ pub(crate) fn handle(cx: &Context<'_>, request: DescribeClusterRequest) -> Descr
     let registered = cx.broker.advertised.registered_brokers(&image, cx.origin).into_iter();
     let brokers = registered.filter(|node| !node.is_fenced || request.include_fenced_brokers).map(|node| {
         DescribeClusterBroker::default()
-            .with_broker_id(BrokerId(node.id))
+            .with_broker_id(WireBrokerId(node.id.0))
             .with_host(text(node.host))
             .with_port(node.port.into())
             .with_rack(node.rack.map(text))

@@ -5,8 +5,9 @@ use chronik_metadata::record::QuorumMember;
 use chronik_protocol::Uuid;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_quorum_response::{Listener, Node, PartitionData, ReplicaState, TopicData};
-use chronik_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse};
+use chronik_protocol::messages::{BrokerId as WireBrokerId, DescribeQuorumRequest, DescribeQuorumResponse};
 use chronik_protocol::replica_image::ReplicaImage;
+use chronik_protocol::types::{BrokerId, Offset};
 use chronik_quorum::MemberState;
 
 use super::Context;
@@ -30,7 +31,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DescribeQuorumRequest) -> 
                     .with_partition_index(index)
                     .with_error_code(ErrorCode::UnknownTopicOrPartition.code())
                     .with_error_message(None)
-                    .with_leader_id(BrokerId(-1))
+                    .with_leader_id(WireBrokerId(-1))
                     .with_leader_epoch(-1)
                     .with_high_watermark(-1),
             ),
@@ -45,12 +46,12 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DescribeQuorumRequest) -> 
 async fn describe_metadata_log(cx: &Context<'_>) -> PartitionData {
     let controller = &cx.broker.controller;
     let (members, image) = (controller.members().await, controller.image());
-    let leader_id = BrokerId(controller.controller().unwrap_or(-1));
+    let leader_id = controller.controller().unwrap_or(BrokerId::NONE);
     let partition = PartitionData::default()
         .with_partition_index(0)
         .with_error_message(None)
-        .with_leader_id(leader_id)
-        .with_leader_epoch(controller.log().leader().epoch);
+        .with_leader_id(WireBrokerId(leader_id.0))
+        .with_leader_epoch(controller.log().leader().epoch.0);
     let members = match members {
         Ok(members) => members,
         Err(_) => return partition.with_error_code(ErrorCode::NotLeaderOrFollower.code()).with_high_watermark(-1),
@@ -59,21 +60,21 @@ async fn describe_metadata_log(cx: &Context<'_>) -> PartitionData {
     // ignored.
     let members = if image.quorum().count() > 1 { members } else { Vec::new() };
     let ends = members.iter().map(|member| member.log_end);
-    let log_end = ends.max().unwrap_or(0).max(controller.end_offset());
+    let log_end = ends.max().unwrap_or(Offset(0)).max(controller.end_offset());
     // All reported timestamps use the leader's clock.
     let now_ms =
         members.iter().map(|member| member.caught_up_ms).max().unwrap_or_else(|| cx.broker.env.clock.wall_ms());
-    let replica = |node_id: i32, directory_id: Uuid, progress: Option<&MemberState>| {
+    let replica = |node_id: BrokerId, directory_id: Uuid, progress: Option<&MemberState>| {
         let (end, caught_up_ms) = match progress {
             _ if leader_id == node_id => (log_end, now_ms),
             Some(progress) => (progress.log_end, progress.caught_up_ms),
-            None => (-1, -1),
+            None => (Offset::UNKNOWN, -1),
         };
         let directory_id = if cx.version() >= FIRST_WITH_DIRECTORIES { directory_id } else { Uuid::nil() };
         let state = ReplicaState::default()
-            .with_replica_id(BrokerId(node_id))
+            .with_replica_id(WireBrokerId(node_id.0))
             .with_replica_directory_id(directory_id)
-            .with_log_end_offset(end)
+            .with_log_end_offset(end.0)
             .with_last_fetch_timestamp(caught_up_ms)
             .with_last_caught_up_timestamp(caught_up_ms);
         match progress.and_then(|progress| Some((progress.applied?, progress.fingerprint))) {
@@ -88,7 +89,7 @@ async fn describe_metadata_log(cx: &Context<'_>) -> PartitionData {
         let of_role = image.quorum().filter(move |member| member.role == role);
         let state = |member: &QuorumMember| {
             let progress = members.iter().find(|candidate| candidate.member_id == member.member_id);
-            replica(member.node_id, member.directory_id.uuid(), progress)
+            replica(BrokerId(member.node_id), member.directory_id.uuid(), progress)
         };
         of_role.map(state).collect::<Vec<_>>()
     };
@@ -97,7 +98,7 @@ async fn describe_metadata_log(cx: &Context<'_>) -> PartitionData {
         // A standalone node is its own only voter and is always caught up.
         voters.push(replica(cx.broker.settings.node_id(), cx.broker.identity.directory_id, None));
     }
-    partition.with_high_watermark(controller.end_offset()).with_current_voters(voters).with_observers(observers)
+    partition.with_high_watermark(controller.end_offset().0).with_current_voters(voters).with_observers(observers)
 }
 
 fn nodes(cx: &Context<'_>) -> Vec<Node> {
@@ -110,7 +111,7 @@ fn nodes(cx: &Context<'_>) -> Vec<Node> {
                 .with_port(u16::try_from(endpoint.port).unwrap_or(0))
         };
         let listeners = broker.endpoints.iter().map(listener).collect();
-        Node::default().with_node_id(BrokerId(broker.id)).with_listeners(listeners)
+        Node::default().with_node_id(WireBrokerId(broker.id.0)).with_listeners(listeners)
     };
     image.brokers().map(node).collect()
 }

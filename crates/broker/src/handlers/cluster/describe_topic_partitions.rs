@@ -5,8 +5,10 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
-use chronik_protocol::messages::{BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
-use chronik_protocol::types::TopicName;
+use chronik_protocol::messages::{
+    BrokerId as WireBrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
+};
+use chronik_protocol::types::{BrokerId, TopicName};
 
 use super::Context;
 use super::topic_metadata::{fenced_brokers, offline_replicas};
@@ -97,7 +99,7 @@ fn error_topic(name: &str, error: ErrorCode) -> DescribeTopicPartitionsResponseT
         .with_topic_authorized_operations(operations::NOT_REQUESTED)
 }
 
-fn describe(topic: &Topic, fenced: &[i32], range: std::ops::Range<usize>) -> DescribeTopicPartitionsResponseTopic {
+fn describe(topic: &Topic, fenced: &[BrokerId], range: std::ops::Range<usize>) -> DescribeTopicPartitionsResponseTopic {
     let partitions = range.map(|index| describe_partition(index, &topic.partitions()[index], fenced));
     DescribeTopicPartitionsResponseTopic::default()
         .with_name(Some(wire_name(topic.name())))
@@ -107,12 +109,16 @@ fn describe(topic: &Topic, fenced: &[i32], range: std::ops::Range<usize>) -> Des
         .with_topic_authorized_operations(operations::ON_TOPIC)
 }
 
-fn describe_partition(index: usize, partition: &Partition, fenced: &[i32]) -> DescribeTopicPartitionsResponsePartition {
+fn describe_partition(
+    index: usize,
+    partition: &Partition,
+    fenced: &[BrokerId],
+) -> DescribeTopicPartitionsResponsePartition {
     DescribeTopicPartitionsResponsePartition::default()
         .with_error_code(if partition.leader < 0 { ErrorCode::LeaderNotAvailable.code() } else { 0 })
         .with_partition_index(index as i32)
-        .with_leader_id(BrokerId(partition.leader))
-        .with_leader_epoch(partition.leader_epoch)
+        .with_leader_id(WireBrokerId(partition.leader.0))
+        .with_leader_epoch(partition.leader_epoch.0)
         .with_replica_nodes(wire_ids(partition.replicas()))
         .with_isr_nodes(wire_ids(partition.isr()))
         .with_offline_replicas(offline_replicas(partition, fenced))
@@ -125,7 +131,7 @@ fn describe_meta(cx: &Context<'_>, image: &Image) -> DescribeTopicPartitionsResp
     let controller = cx.broker.controller_id(image);
     let partition = DescribeTopicPartitionsResponsePartition::default()
         .with_leader_id(controller)
-        .with_leader_epoch(image.epoch())
+        .with_leader_epoch(image.epoch().0)
         .with_replica_nodes(vec![controller])
         .with_isr_nodes(vec![controller])
         .with_eligible_leader_replicas(Some(Vec::new()))

@@ -2,7 +2,8 @@
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::find_coordinator_response::Coordinator;
-use chronik_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
+use chronik_protocol::messages::{BrokerId as WireBrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
+use chronik_protocol::types::BrokerId;
 use tracing::warn;
 
 use super::Context;
@@ -36,14 +37,14 @@ pub(crate) fn handle(cx: &Context<'_>, request: FindCoordinatorRequest) -> FindC
         let response = FindCoordinatorResponse::default();
         return match find(&request.key) {
             Ok(node) => response
-                .with_node_id(BrokerId(node.id))
+                .with_node_id(WireBrokerId(node.id.0))
                 .with_host(text(node.host))
                 .with_port(node.port.into())
                 .with_error_message(None),
             Err((error, reason)) => response
                 .with_error_code(error.code())
                 .with_error_message((cx.version() > 0).then(|| text(reason)))
-                .with_node_id(BrokerId(-1))
+                .with_node_id(WireBrokerId(-1))
                 .with_port(-1),
         };
     }
@@ -51,14 +52,14 @@ pub(crate) fn handle(cx: &Context<'_>, request: FindCoordinatorRequest) -> FindC
         let (found, coordinator) = (find(&key), Coordinator::default().with_key(key));
         match found {
             Ok(node) => coordinator
-                .with_node_id(BrokerId(node.id))
+                .with_node_id(WireBrokerId(node.id.0))
                 .with_host(text(node.host))
                 .with_port(node.port.into())
                 .with_error_message(None),
             Err((error, reason)) => coordinator
                 .with_error_code(error.code())
                 .with_error_message(Some(text(reason)))
-                .with_node_id(BrokerId(-1))
+                .with_node_id(WireBrokerId(-1))
                 .with_port(-1),
         }
     });

@@ -7,8 +7,8 @@ use chronik_protocol::Uuid;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
 use chronik_protocol::messages::metadata_response::{MetadataResponseBroker, MetadataResponseTopic};
-use chronik_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse};
-use chronik_protocol::types::TopicName;
+use chronik_protocol::messages::{BrokerId as WireBrokerId, MetadataRequest, MetadataResponse};
+use chronik_protocol::types::{BrokerId, TopicName};
 
 use super::Context;
 use super::all_topics::{AllTopics, CacheableMetadata};
@@ -40,7 +40,7 @@ pub(crate) async fn handle<'a>(cx: &Context<'a>, request: MetadataRequest) -> Ca
     let image = cx.broker.controller.image();
     let brokers = cx.broker.advertised.unfenced_brokers(&image, cx.origin).into_iter().map(|node| {
         MetadataResponseBroker::default()
-            .with_node_id(BrokerId(node.id))
+            .with_node_id(WireBrokerId(node.id.0))
             .with_host(text(node.host))
             .with_port(node.port.into())
             .with_rack(node.rack.map(text))

@@ -16,7 +16,8 @@ use std::sync::Arc;
 
 use chronik_env::Env;
 use chronik_metadata::Image;
-use chronik_protocol::messages::BrokerId;
+use chronik_protocol::messages::BrokerId as WireBrokerId;
+use chronik_protocol::types::BrokerId;
 use chronik_quorum::ControllerHandle;
 
 pub(crate) use self::all_topics::AllTopicsCache;
@@ -41,8 +42,8 @@ pub(crate) struct Services {
 
 impl Services {
     /// Returns the controller ID to report to clients.
-    fn controller_id(&self, image: &Image) -> BrokerId {
-        BrokerId(advertised_controller(image, self.controller.controller(), self.settings.node_id()))
+    fn controller_id(&self, image: &Image) -> WireBrokerId {
+        WireBrokerId(advertised_controller(image, self.controller.controller(), self.settings.node_id()).0)
     }
 }
 
@@ -51,16 +52,17 @@ impl Services {
 ///
 /// As in Apache Kafka, the ID must be in the broker list, because clients wait for a controller that is not listed
 /// (librdkafka indefinitely). Any broker can forward requests to the active controller.
-fn advertised_controller(image: &Image, controller: Option<i32>, node_id: i32) -> i32 {
+fn advertised_controller(image: &Image, controller: Option<BrokerId>, node_id: BrokerId) -> BrokerId {
     let mut up = image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id);
-    let is_up = |id: &i32| image.broker(*id).is_some_and(|broker| !broker.fenced);
-    controller.filter(is_up).or_else(|| Some(node_id).filter(is_up)).or_else(|| up.next()).unwrap_or(-1)
+    let is_up = |id: &BrokerId| image.broker(*id).is_some_and(|broker| !broker.fenced);
+    controller.filter(is_up).or_else(|| Some(node_id).filter(is_up)).or_else(|| up.next()).unwrap_or(BrokerId::NONE)
 }
 
 #[cfg(test)]
 mod tests {
     use chronik_metadata::Record;
     use chronik_metadata::record::RegisterBroker;
+    use chronik_protocol::types::{LeaderEpoch, Offset};
 
     use super::*;
 
@@ -69,12 +71,14 @@ mod tests {
         let mut image = Image::default();
         let broker =
             |broker_id, fenced| Record::RegisterBroker(RegisterBroker { broker_id, fenced, ..Default::default() });
-        image.apply(0, 0, &[broker(1, true), broker(2, false), broker(3, false)]);
-        let advertised = |controller, node_id| advertised_controller(&image, controller, node_id);
+        image.apply(Offset(0), LeaderEpoch(0), &[broker(1, true), broker(2, false), broker(3, false)]);
+        let advertised = |controller: Option<i32>, node_id| {
+            advertised_controller(&image, controller.map(BrokerId), BrokerId(node_id)).0
+        };
         assert_eq!(
             (advertised(Some(3), 2), advertised(None, 3), advertised(Some(1), 3), advertised(Some(1), 1)),
             (3, 3, 3, 2)
         );
-        assert_eq!(advertised_controller(&Image::default(), Some(1), 1), -1);
+        assert_eq!(advertised_controller(&Image::default(), Some(BrokerId(1)), BrokerId(1)), -1);
     }
 }

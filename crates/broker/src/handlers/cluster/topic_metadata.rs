@@ -2,13 +2,18 @@
 
 use chronik_metadata::{Image, Partition, Topic};
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::messages::BrokerId;
+use chronik_protocol::messages::BrokerId as WireBrokerId;
 use chronik_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
+use chronik_protocol::types::BrokerId;
 
 use crate::handlers::{wire_ids, wire_name};
 use crate::topics;
 
-pub(super) fn describe_all_topics(image: &Image, controller: BrokerId, operations: i32) -> Vec<MetadataResponseTopic> {
+pub(super) fn describe_all_topics(
+    image: &Image,
+    controller: WireBrokerId,
+    operations: i32,
+) -> Vec<MetadataResponseTopic> {
     let fenced = fenced_brokers(image);
     let mut topics: Vec<_> = image.topics().map(|topic| describe(topic, &fenced, operations)).collect();
     topics.push(meta_topic(image, controller, operations));
@@ -16,21 +21,21 @@ pub(super) fn describe_all_topics(image: &Image, controller: BrokerId, operation
 }
 
 /// Returns the IDs of the fenced brokers, whose replicas are reported as offline.
-pub(super) fn fenced_brokers(image: &Image) -> Vec<i32> {
+pub(super) fn fenced_brokers(image: &Image) -> Vec<BrokerId> {
     image.brokers().filter(|broker| broker.fenced).map(|broker| broker.id).collect()
 }
 
-pub(super) fn offline_replicas(partition: &Partition, fenced: &[i32]) -> Vec<BrokerId> {
-    partition.replicas().iter().filter(|id| fenced.contains(id)).map(|id| BrokerId(*id)).collect()
+pub(super) fn offline_replicas(partition: &Partition, fenced: &[BrokerId]) -> Vec<WireBrokerId> {
+    partition.replicas().iter().filter(|id| fenced.contains(id)).map(|id| WireBrokerId(id.0)).collect()
 }
 
-pub(super) fn describe(topic: &Topic, fenced: &[i32], operations: i32) -> MetadataResponseTopic {
-    let partitions = topic.partitions().iter().enumerate().map(|(index, partition)| {
+pub(super) fn describe(topic: &Topic, fenced: &[BrokerId], operations: i32) -> MetadataResponseTopic {
+    let partitions = topic.indexed_partitions().map(|(index, partition)| {
         MetadataResponsePartition::default()
             .with_error_code(if partition.leader < 0 { ErrorCode::LeaderNotAvailable.code() } else { 0 })
-            .with_partition_index(index as i32)
-            .with_leader_id(BrokerId(partition.leader))
-            .with_leader_epoch(partition.leader_epoch)
+            .with_partition_index(index.0)
+            .with_leader_id(WireBrokerId(partition.leader.0))
+            .with_leader_epoch(partition.leader_epoch.0)
             .with_replica_nodes(wire_ids(partition.replicas()))
             .with_isr_nodes(wire_ids(partition.isr()))
             .with_offline_replicas(offline_replicas(partition, fenced))
@@ -44,10 +49,10 @@ pub(super) fn describe(topic: &Topic, fenced: &[i32], operations: i32) -> Metada
 }
 
 /// Describes the metadata log as a read-only topic. Every node reports the controller as its leader.
-pub(super) fn meta_topic(image: &Image, controller: BrokerId, operations: i32) -> MetadataResponseTopic {
+pub(super) fn meta_topic(image: &Image, controller: WireBrokerId, operations: i32) -> MetadataResponseTopic {
     let partition = MetadataResponsePartition::default()
         .with_leader_id(controller)
-        .with_leader_epoch(image.epoch())
+        .with_leader_epoch(image.epoch().0)
         .with_replica_nodes(vec![controller])
         .with_isr_nodes(vec![controller]);
     MetadataResponseTopic::default()

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use chronik_metadata::Image;
 use chronik_protocol::StrBytes;
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::messages::{BrokerId, ProduceResponse, fetch_response, produce_response};
-use chronik_protocol::types::{LeaderEpoch, PartitionId, TopicId};
+use chronik_protocol::messages::{BrokerId as WireBrokerId, ProduceResponse, fetch_response, produce_response};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 
 use super::Context;
 use crate::handlers::text;
@@ -22,8 +22,8 @@ const FIRST_FETCH_WITH_HINTS: i16 = 16;
 /// added to it.
 struct LeaderHints {
     image: Arc<Image>,
-    node_id: i32,
-    leader_ids: BTreeSet<i32>,
+    node_id: BrokerId,
+    leader_ids: BTreeSet<BrokerId>,
 }
 
 impl LeaderHints {
@@ -39,7 +39,7 @@ impl LeaderHints {
         error_code: i16,
         (id, name): (TopicId, &str),
         index: PartitionId,
-    ) -> Option<(BrokerId, LeaderEpoch)> {
+    ) -> Option<(WireBrokerId, LeaderEpoch)> {
         let leadership_errors = [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch].map(ErrorCode::code);
         if !leadership_errors.contains(&error_code) {
             return None;
@@ -47,7 +47,7 @@ impl LeaderHints {
         let topic = self.image.topic_by_id(id).or_else(|| self.image.topic(name))?;
         let state = topic.partition(index).filter(|state| state.leader >= 0 && state.leader != self.node_id)?;
         self.leader_ids.insert(state.leader);
-        Some((BrokerId(state.leader), state.leader_epoch))
+        Some((WireBrokerId(state.leader.0), state.leader_epoch))
     }
 
     fn endpoints(self, cx: &Context<'_>) -> impl Iterator<Item = NodeEndpoint> {
@@ -60,8 +60,8 @@ impl LeaderHints {
     }
 }
 
-fn endpoint_fields(node: NodeEndpoint) -> (BrokerId, StrBytes, i32, Option<StrBytes>) {
-    (BrokerId(node.id), text(node.host), node.port.into(), node.rack.map(text))
+fn endpoint_fields(node: NodeEndpoint) -> (WireBrokerId, StrBytes, i32, Option<StrBytes>) {
+    (WireBrokerId(node.id.0), text(node.host), node.port.into(), node.rack.map(text))
 }
 
 pub(super) fn add_to_produce(cx: &Context<'_>, response: &mut ProduceResponse) {
@@ -71,10 +71,14 @@ pub(super) fn add_to_produce(cx: &Context<'_>, response: &mut ProduceResponse) {
     let mut leaders = LeaderHints::new(cx);
     for topic in &mut response.responses {
         for partition in &mut topic.partition_responses {
-            let leader = leaders.current_leader(partition.error_code, (topic.topic_id, &topic.name), partition.index);
+            let leader = leaders.current_leader(
+                partition.error_code,
+                (topic.topic_id, &topic.name),
+                PartitionId(partition.index),
+            );
             if let Some((id, epoch)) = leader {
                 partition.current_leader =
-                    produce_response::LeaderIdAndEpoch::default().with_leader_id(id).with_leader_epoch(epoch);
+                    produce_response::LeaderIdAndEpoch::default().with_leader_id(id).with_leader_epoch(epoch.0);
             }
         }
     }
@@ -92,11 +96,14 @@ pub(super) fn add_to_fetch(cx: &Context<'_>, response: &mut fetch_response::Fetc
     let mut leaders = LeaderHints::new(cx);
     for topic in &mut response.responses {
         for partition in &mut topic.partitions {
-            let leader =
-                leaders.current_leader(partition.error_code, (topic.topic_id, &topic.topic), partition.partition_index);
+            let leader = leaders.current_leader(
+                partition.error_code,
+                (topic.topic_id, &topic.topic),
+                PartitionId(partition.partition_index),
+            );
             if let Some((id, epoch)) = leader {
                 partition.current_leader =
-                    fetch_response::LeaderIdAndEpoch::default().with_leader_id(id).with_leader_epoch(epoch);
+                    fetch_response::LeaderIdAndEpoch::default().with_leader_id(id).with_leader_epoch(epoch.0);
             }
         }
     }

@@ -10,7 +10,7 @@ use chronik_protocol::Uuid;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use chronik_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
-use chronik_protocol::types::Offset;
+use chronik_protocol::types::{Offset, PartitionId};
 use tracing::warn;
 
 use super::Context;
@@ -20,7 +20,7 @@ use crate::reconciler::Stage;
 use crate::topics::{self, ResolvedTopic};
 
 /// The special offset that deletes all records below the high watermark.
-const HIGH_WATERMARK: i64 = -1;
+const HIGH_WATERMARK: Offset = Offset(-1);
 
 pub(crate) async fn handle(cx: &Context<'_>, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let (mut topics, mut controller_error, mut leadership) = (Vec::with_capacity(request.topics.len()), None, None);
@@ -28,7 +28,10 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DeleteRecordsRequest) -> D
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for requested in &topic.partitions {
             let (index, offset) = (requested.partition_index, requested.offset);
-            partitions.push(delete(cx, &topic.name, index, offset, &mut controller_error, &mut leadership).await);
+            partitions.push(
+                delete(cx, &topic.name, PartitionId(index), Offset(offset), &mut controller_error, &mut leadership)
+                    .await,
+            );
         }
         topics.push((topic, partitions));
     }
@@ -42,7 +45,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DeleteRecordsRequest) -> D
         let results = topic.partitions.iter().zip(partitions).map(|(requested, deleted)| {
             let result = DeleteRecordsPartitionResult::default().with_partition_index(requested.partition_index);
             match deleted.and_then(log_start) {
-                Ok(log_start) => result.with_low_watermark(log_start),
+                Ok(log_start) => result.with_low_watermark(log_start.0),
                 Err(e) => result.with_low_watermark(-1).with_error_code(e.code()),
             }
         });
@@ -59,8 +62,8 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DeleteRecordsRequest) -> D
 async fn delete(
     cx: &Context<'_>,
     topic: &str,
-    index: i32,
-    offset: i64,
+    index: PartitionId,
+    offset: Offset,
     controller_error: &mut Option<ErrorCode>,
     leadership: &mut Option<Leadership>,
 ) -> Result<(Arc<Partition>, Offset), ErrorCode> {
@@ -74,7 +77,7 @@ async fn delete(
     let deletes_all = offset == HIGH_WATERMARK;
     let offset = if deletes_all { offsets.high_watermark } else { offset };
     if offset < 0 || offset > offsets.high_watermark {
-        let may_be_committed = !is_current && (0..=offsets.log_end).contains(&offset);
+        let may_be_committed = !is_current && (Offset(0)..=offsets.log_end).contains(&offset);
         return Err(if may_be_committed { ErrorCode::LeaderNotAvailable } else { ErrorCode::OffsetOutOfRange });
     }
     // Retention may advance the local log start offset before the response is sent, without a commit.
@@ -89,7 +92,7 @@ async fn delete(
             Ok(Ok(committed)) => log_start = committed,
             Ok(Err(e)) => return Err(e.code()),
             Err(e) => {
-                warn!(topic, partition = index, "failed to delete records because the controller request failed: {e}");
+                warn!(topic, partition = %index, "failed to delete records because the controller request failed: {e}");
                 return Err(*controller_error.insert(e.code()));
             }
         }
@@ -99,7 +102,12 @@ async fn delete(
     if deletes_all && !is_current { Err(ErrorCode::LeaderNotAvailable) } else { Ok((partition, log_start)) }
 }
 
-async fn find(cx: &Context<'_>, image: &Image, topic: &str, index: i32) -> Result<(Arc<Partition>, Uuid), ErrorCode> {
+async fn find(
+    cx: &Context<'_>,
+    image: &Image,
+    topic: &str,
+    index: PartitionId,
+) -> Result<(Arc<Partition>, Uuid), ErrorCode> {
     match topics::find_by_name(image, topic)? {
         ResolvedTopic::Topic(found) if found.id != AUDIT_TOPIC_ID => Ok((
             cx.broker

@@ -14,8 +14,8 @@ use chronik_protocol::clean_offset;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::frame::{MAX_PLACEHOLDER_BYTES, placeholder};
 use chronik_protocol::messages::fetch_response::{EpochEndOffset, FetchableTopicResponse, PartitionData};
-use chronik_protocol::messages::{BrokerId, FetchRequest, FetchResponse};
-use chronik_protocol::types::{DEBUGGING_CONSUMER, Offset, PartitionKey};
+use chronik_protocol::messages::{BrokerId as WireBrokerId, FetchRequest, FetchResponse};
+use chronik_protocol::types::{BrokerId, DEBUGGING_CONSUMER, LeaderEpoch, Offset, PartitionKey};
 use chronik_replication::{FetchPosition, ReplicaFetch};
 use chronik_security::acl::Operation;
 use chronik_storage::{BatchSlice, ReadError};
@@ -94,11 +94,11 @@ impl FetchParams {
 /// epoch and are not treated as follower fetches.
 fn follower(request: &FetchRequest) -> Option<(BrokerId, i64)> {
     let state = &request.replica_state;
-    (state.replica_id.0 >= 0).then_some((state.replica_id, state.replica_epoch))
+    (state.replica_id.0 >= 0).then_some((BrokerId(state.replica_id.0), state.replica_epoch))
 }
 
 fn has_debug_replica_id(request: &FetchRequest) -> bool {
-    [request.replica_id, request.replica_state.replica_id].contains(&BrokerId(DEBUGGING_CONSUMER))
+    [request.replica_id, request.replica_state.replica_id].contains(&WireBrokerId(DEBUGGING_CONSUMER.0))
 }
 
 /// Returns whether the request comes from an authorized cluster node that is fetching as a follower or to repair
@@ -183,7 +183,7 @@ impl PartitionRead {
     /// Returns whether the client is caught up and already has these offsets, so there is nothing to report until the
     /// partition changes.
     fn is_up_to_date(&self, target: &Target) -> bool {
-        let is_at_end = target.request.fetch_offset >= self.end;
+        let is_at_end = target.fetch_offset() >= self.end;
         self.sent_offsets == Some(target.last_sent) && is_at_end && !self.has_records() && !self.is_diverging()
     }
 }
@@ -327,7 +327,7 @@ fn has_more_available(targets: &Targets, result: &FetchResult<'_>) -> bool {
             Some(slice) => Some(slice.next_offset),
             None => batch_headers(data.records.as_deref().unwrap_or_default()).last().map(|last| last.next_offset()),
         };
-        let next = next.or_else(|| Some(targets.get(*position)?.request.fetch_offset));
+        let next = next.or_else(|| Some(targets.get(*position)?.fetch_offset()));
         next.is_some_and(|next| next < data.high_watermark)
     };
     result.records.bytes > 0 && result.partitions.iter().any(has_more)
@@ -361,7 +361,7 @@ async fn read_pending<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: &F
                 result.throttled_until = result.throttled_until.into_iter().chain(throttled).min();
                 let max_bytes = result.records.remaining().min(target.request.partition_max_bytes.max(0) as usize);
                 if throttled.is_none() && max_bytes > 0 {
-                    cx.broker.partitions.prefetch(partition.reader(), target.request.fetch_offset, max_bytes).await;
+                    cx.broker.partitions.prefetch(partition.reader(), target.fetch_offset(), max_bytes).await;
                 }
                 // The remaining memory is checked again, because other fetches may have used it in the meantime.
                 let (remaining, is_first) = if throttled.is_some() {
@@ -371,7 +371,7 @@ async fn read_pending<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: &F
                 };
                 let read = fetch_cx.read(&partition, target, remaining, is_first, &mut time_slice).await;
                 let is_out_of_range = matches!(read, Err(ErrorCode::OffsetOutOfRange)) && !params.is_debug_fetch;
-                if is_out_of_range && target.request.fetch_offset >= partition.offsets().log_start {
+                if is_out_of_range && target.fetch_offset() >= partition.offsets().log_start {
                     result.beyond_end.push(result.partitions.len());
                 }
                 if let (Some(replica), Ok(read)) = (catching_up, &read) {
@@ -438,14 +438,14 @@ impl<'a> FetchContext<'a> {
     fn throttleable<'p>(&self, partition: &'p Readable, target: &Target) -> Option<&'p Partition> {
         let ((follower, _), Readable::Data(partition)) = (self.params.follower?, partition) else { return None };
         let PartitionKey { topic_id, index } = partition.key;
-        let is_in_sync = self.image.partition(topic_id, index)?.isr().contains(&follower.0);
-        let is_behind = || target.request.fetch_offset < partition.offsets().high_watermark;
+        let is_in_sync = self.image.partition(topic_id, index)?.isr().contains(&follower);
+        let is_behind = || target.fetch_offset() < partition.offsets().high_watermark;
         (!is_in_sync && is_behind()).then_some(&**partition)
     }
 
     /// Returns the replica in the consumer's rack that the consumer should be redirected to (KIP-392), or `None` to
     /// serve it here.
-    fn preferred_read_replica(&self, partition: &Readable, offset: Offset) -> Option<i32> {
+    fn preferred_read_replica(&self, partition: &Readable, offset: Offset) -> Option<BrokerId> {
         let Services { settings, advertised, .. } = self.cx.broker;
         let rack = self.params.rack.as_deref().filter(|_| settings.config().reads_from_nearest_replica)?;
         let Readable::Data(partition) = partition else { return None };
@@ -475,10 +475,10 @@ impl<'a> FetchContext<'a> {
                 target.is_in_request = false;
             }
         }
-        let fetch_offset = target.request.fetch_offset;
+        let fetch_offset = target.fetch_offset();
         if let Some(nearest) = self.preferred_read_replica(partition, fetch_offset) {
             let data = partition_data(target, &partition.offsets(), self.params.read_committed);
-            let data = data.with_preferred_read_replica(BrokerId(nearest));
+            let data = data.with_preferred_read_replica(WireBrokerId(nearest.0));
             return Ok(PartitionRead { data, sent_offsets: None, in_file: None, traffic: None, end: Offset::MAX });
         }
         let read = |from| read_one(self.cx, partition, target, from, self.params, remaining, is_first);
@@ -505,9 +505,9 @@ fn read_one(
     remaining: usize,
     is_first: bool,
 ) -> Result<PartitionRead, ErrorCode> {
-    let request = &target.request;
+    let (request, fetch_offset) = (&target.request, target.fetch_offset());
     // As in Kafka, any negative leader epoch skips the epoch check.
-    partition.check_epoch(request.current_leader_epoch.max(NO_EPOCH))?;
+    partition.check_epoch(LeaderEpoch(request.current_leader_epoch).max(NO_EPOCH))?;
     let offsets = partition.offsets();
     let mut data = partition_data(target, &offsets, params.read_committed);
     // A node that repairs its log may read above the high watermark, which can stall until the repair is done. It needs
@@ -516,8 +516,8 @@ fn read_one(
     let end = if params.follower.is_some() || is_repair { offsets.log_end } else { offsets.high_watermark };
     let sent_offsets = Some(LastSentOffsets { high_watermark: offsets.high_watermark, log_start: offsets.log_start });
     let last_valid = offsets.log_end - i64::from(is_repair);
-    let is_out_of_range = !(offsets.log_start..=last_valid).contains(&request.fetch_offset);
-    match divergence(partition, request.last_fetched_epoch, request.fetch_offset) {
+    let is_out_of_range = !(offsets.log_start..=last_valid).contains(&fetch_offset);
+    match divergence(partition, LeaderEpoch(request.last_fetched_epoch), fetch_offset) {
         Ok(Some(diverging)) => {
             data.diverging_epoch = diverging;
             return Ok(PartitionRead { data, sent_offsets, in_file: None, traffic: None, end });
@@ -526,11 +526,11 @@ fn read_one(
         _ if params.follower.is_some() => {
             // The error includes the log start and end offsets, which saves the follower a ListOffsets request.
             let data =
-                data.with_error_code(ErrorCode::OffsetOutOfRange.code()).with_last_stable_offset(offsets.log_end);
+                data.with_error_code(ErrorCode::OffsetOutOfRange.code()).with_last_stable_offset(offsets.log_end.0);
             return Ok(PartitionRead { data, sent_offsets: None, in_file: None, traffic: None, end });
         }
         // Only the leader knows whether an offset beyond a follower's log is valid.
-        _ if request.fetch_offset >= offsets.log_start
+        _ if fetch_offset >= offsets.log_start
             && !params.is_debug_fetch
             && matches!(partition, Readable::Data(partition) if !partition.is_leader()) =>
         {
@@ -540,7 +540,7 @@ fn read_one(
     }
     let limit = remaining.min(request.partition_max_bytes.max(0) as usize);
     let mut in_file = None;
-    if request.fetch_offset < end && (limit > 0 || is_first) {
+    if fetch_offset < end && (limit > 0 || is_first) {
         let load_clean_offset = || match partition {
             Readable::Data(partition) if params.follower.is_some() => partition.clean_offset_for(from),
             _ => None,
@@ -567,18 +567,18 @@ fn read_one(
 /// Returns the replication state that a follower reports by fetching a partition.
 fn follower_fetch((replica, broker_epoch): (BrokerId, i64), target: &Target) -> ReplicaFetch {
     let request = &target.request;
-    let (offset, last_fetched_epoch) = (request.fetch_offset, request.last_fetched_epoch);
-    let (leader_epoch, log_start) = (request.current_leader_epoch, request.log_start_offset);
+    let (offset, last_fetched_epoch) = (target.fetch_offset(), LeaderEpoch(request.last_fetched_epoch));
+    let (leader_epoch, log_start) = (LeaderEpoch(request.current_leader_epoch), Offset(request.log_start_offset));
     let position = FetchPosition { leader_epoch, offset, last_fetched_epoch, log_start };
-    ReplicaFetch { replica: replica.0, broker_epoch, position }
+    ReplicaFetch { replica, broker_epoch, position }
 }
 
 /// Returns the diverging epoch if the fetcher's log is not a prefix of the local log, judging by its last fetched epoch
 /// and fetch offset (KIP-595).
 fn divergence(
     partition: &Readable,
-    last_fetched_epoch: i32,
-    fetch_offset: i64,
+    last_fetched_epoch: LeaderEpoch,
+    fetch_offset: Offset,
 ) -> Result<Option<EpochEndOffset>, ErrorCode> {
     if last_fetched_epoch < 0 {
         return Ok(None);
@@ -588,7 +588,7 @@ fn divergence(
         return Err(ErrorCode::OffsetOutOfRange);
     }
     let diverged = epoch < last_fetched_epoch || end_offset < fetch_offset;
-    Ok(diverged.then(|| EpochEndOffset::default().with_epoch(epoch).with_end_offset(end_offset)))
+    Ok(diverged.then(|| EpochEndOffset::default().with_epoch(epoch.0).with_end_offset(end_offset.0)))
 }
 
 fn read_error_code(
@@ -611,16 +611,16 @@ fn read_error_code(
         }
         ReadError::Corrupt { .. } => {
             warn!(
-                partition = target.key.index,
-                offset = target.request.fetch_offset,
+                partition = %target.key.index,
+                offset = %target.fetch_offset(),
                 "fetch failed because it reached corrupt records: {error}"
             );
             ErrorCode::CorruptMessage
         }
         _ => {
             warn!(
-                partition = target.key.index,
-                offset = target.request.fetch_offset,
+                partition = %target.key.index,
+                offset = %target.fetch_offset(),
                 "fetch failed to read the log: {error}"
             );
             ErrorCode::KafkaStorageError
@@ -680,18 +680,23 @@ fn stale_topic_id_error(image: &Image, name: &str) -> Option<ErrorCode> {
 
 fn partition_data(target: &Target, offsets: &Offsets, read_committed: bool) -> PartitionData {
     PartitionData::default()
-        .with_partition_index(target.key.index)
-        .with_high_watermark(offsets.high_watermark)
+        .with_partition_index(target.key.index.0)
+        .with_high_watermark(offsets.high_watermark.0)
         // Without transactions, the last stable offset equals the high watermark.
-        .with_last_stable_offset(offsets.high_watermark)
-        .with_log_start_offset(offsets.log_start)
+        .with_last_stable_offset(offsets.high_watermark.0)
+        .with_log_start_offset(offsets.log_start.0)
         .with_aborted_transactions(read_committed.then(Vec::new))
-        .with_preferred_read_replica(BrokerId(-1))
+        .with_preferred_read_replica(WireBrokerId(-1))
         .with_records(Some(Bytes::new()))
 }
 
 fn error_read(target: &Target, error: ErrorCode) -> PartitionRead {
-    let none = Offsets { high_watermark: -1, log_start: -1, log_end: -1, leader_epoch: -1 };
+    let none = Offsets {
+        high_watermark: Offset::UNKNOWN,
+        log_start: Offset::UNKNOWN,
+        log_end: Offset::UNKNOWN,
+        leader_epoch: LeaderEpoch::UNKNOWN,
+    };
     let data = partition_data(target, &none, false).with_error_code(error.code());
     PartitionRead { data, sent_offsets: None, in_file: None, traffic: None, end: Offset::MAX }
 }

@@ -12,7 +12,7 @@ use chronik_metadata::Image;
 use chronik_metadata::request::ChangeLogStart;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::fault_injection::{Fault, is_injected};
-use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionKey};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionKey};
 use tokio::time::{Duration, timeout};
 
 use super::Services;
@@ -81,7 +81,8 @@ pub(super) async fn confirmed_offsets(
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     // The reconciler applies a new log start offset in a later stage than a leader change.
-    let deleted_to = broker.controller.image().partition(topic_id, index).map_or(0, |state| state.log_start_offset);
+    let deleted_to =
+        broker.controller.image().partition(topic_id, index).map_or(Offset(0), |state| state.log_start_offset);
     if !is_only_replica && listed.offsets.log_start > deleted_to {
         // This replica deleted records first, because its disk was full or it was the only one. A successor would
         // still have them.

@@ -12,6 +12,7 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use chronik_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use chronik_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId};
 use chronik_storage::{ReadError, TimestampedOffset};
 use tracing::warn;
 
@@ -75,10 +76,10 @@ async fn look_up(
     let partition = cx
         .broker
         .partitions
-        .readable(image, &found, request.partition_index)
+        .readable(image, &found, PartitionId(request.partition_index))
         .await
         .map_err(|e| topics::deleted_topic_error(e, false))?;
-    partition.check_epoch(request.current_leader_epoch)?;
+    partition.check_epoch(LeaderEpoch(request.current_leader_epoch))?;
     let ListedOffsets { offsets, is_current } = match &partition {
         Readable::Data(partition) => confirmed_offsets(cx.broker, partition, leadership).await?,
         // Every node serves its own copy of the metadata log, which must stay readable without a controller.
@@ -88,12 +89,12 @@ async fn look_up(
         true => ErrorCode::OffsetNotAvailable,
         false => ErrorCode::LeaderNotAvailable,
     };
-    let at = |offset: i64, epoch: i32| {
-        ListOffsetsPartitionResponse::default().with_timestamp(-1).with_offset(offset).with_leader_epoch(epoch)
+    let at = |offset: Offset, epoch: LeaderEpoch| {
+        ListOffsetsPartitionResponse::default().with_timestamp(-1).with_offset(offset.0).with_leader_epoch(epoch.0)
     };
     let timed = |found: Result<Option<TimestampedOffset>, ReadError>| match found {
         Ok(Some(found)) => Ok(at(found.offset, found.leader_epoch).with_timestamp(found.timestamp)),
-        Ok(None) if is_current => Ok(at(-1, -1)),
+        Ok(None) if is_current => Ok(at(Offset::UNKNOWN, LeaderEpoch::UNKNOWN)),
         // A committed record above this leader's high watermark may match.
         Ok(None) => Err(not_available),
         Err(ReadError::Removed) => Err(ErrorCode::UnknownTopicOrPartition),
@@ -110,7 +111,7 @@ async fn look_up(
             cx.broker.partitions.prefetch(partition.reader(), offsets.log_start, 1).await;
             Ok(at(offsets.log_start, partition.epoch_of(offsets.log_start)))
         }
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(at(-1, -1)),
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(at(Offset::UNKNOWN, LeaderEpoch::UNKNOWN)),
         MAX_TIMESTAMP | 0.. if offsets.high_watermark == 0 => timed(Ok(None)),
         time @ (MAX_TIMESTAMP | 0..) => {
             // A search by timestamp can load the indexes of many segments and decompress batches.

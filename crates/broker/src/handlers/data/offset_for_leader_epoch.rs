@@ -6,6 +6,7 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
 use chronik_protocol::messages::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use chronik_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use chronik_protocol::types::{LeaderEpoch, PartitionId};
 
 use super::Context;
 use crate::topics;
@@ -36,10 +37,10 @@ async fn look_up(
     let partition = cx
         .broker
         .partitions
-        .readable(image, &found, requested.partition)
+        .readable(image, &found, PartitionId(requested.partition))
         .await
         .map_err(|e| topics::deleted_topic_error(e, false))?;
-    partition.check_epoch(requested.current_leader_epoch)?;
-    let (epoch, end_offset) = partition.end_offset_for_epoch(requested.leader_epoch);
-    Ok(EpochEndOffset::default().with_leader_epoch(epoch).with_end_offset(end_offset))
+    partition.check_epoch(LeaderEpoch(requested.current_leader_epoch))?;
+    let (epoch, end_offset) = partition.end_offset_for_epoch(LeaderEpoch(requested.leader_epoch));
+    Ok(EpochEndOffset::default().with_leader_epoch(epoch.0).with_end_offset(end_offset.0))
 }

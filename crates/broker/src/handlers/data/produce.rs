@@ -12,7 +12,7 @@ use chronik_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
 };
 use chronik_protocol::messages::{ProduceRequest, ProduceResponse};
-use chronik_protocol::types::{LeaderEpoch, PartitionKey};
+use chronik_protocol::types::{LeaderEpoch, PartitionId, PartitionKey};
 use chronik_protocol::validate;
 use chronik_replication::Acks;
 use tokio::sync::oneshot;
@@ -87,7 +87,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ProduceRequest) -> Produce
             let may_have_lost_leadership =
                 partition.leadership.zip(confirmed.as_ref()).is_some_and(|((key, epoch), now)| !now.leads(key, epoch));
             topic.partition_responses.push(match may_have_lost_leadership {
-                true => reject(ErrorCode::NotLeaderOrFollower, None).response(partition.response.index),
+                true => reject(ErrorCode::NotLeaderOrFollower, None).response(PartitionId(partition.response.index)),
                 false => wait_for_ack(partition, deadline).await,
             });
         }
@@ -156,7 +156,7 @@ async fn append_all(
         let mut partitions = Vec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
             cx.yield_if_expired(&mut time_slice, clock).await;
-            let (index, records) = (data.index, data.records.unwrap_or_default());
+            let (index, records) = (PartitionId(data.index), data.records.unwrap_or_default());
             let key = || BuildHasherDefault::<DefaultHasher>::new().hash_one((&topic.name, topic.topic_id, index));
             let mut pending = match cx.origin.sequence_gaps.take(key, &records) {
                 Some(error) => Err(reject(error, Some("the producer's previous batch was rejected".into()))),
@@ -192,7 +192,7 @@ fn admit_producer(cx: &Context<'_>, topic: &str) -> Result<(), OverBudget> {
 async fn append_partition(
     cx: &Context<'_>,
     found: &Result<ResolvedTopic<'_>, ErrorCode>,
-    index: i32,
+    index: PartitionId,
     records: &Bytes,
     acks: Result<Acks, ErrorCode>,
     max_decompressed_bytes: usize,
@@ -242,10 +242,10 @@ async fn append_partition(
     cx.broker.metrics.record_produce(count as u64, size as u64);
     partition.traffic().record_produce(count as u64, size as u64);
     let response = PartitionProduceResponse::default()
-        .with_index(index)
-        .with_base_offset(appended.base_offset)
+        .with_index(index.0)
+        .with_base_offset(appended.base_offset.0)
         .with_log_append_time_ms(appended.log_append_time_ms)
-        .with_log_start_offset(appended.log_start_offset);
+        .with_log_start_offset(appended.log_start_offset.0);
     let waits_for_followers = acks == Acks::All && is_replicated;
     Ok(PendingPartition {
         response: response.with_error_message(None),
@@ -276,7 +276,7 @@ async fn wait_for_ack(pending: PendingPartition, deadline: Instant) -> Partition
             Some("timed out waiting for all in-sync replicas to replicate the records".into()),
         ),
     };
-    error.response(response.index)
+    error.response(PartitionId(response.index))
 }
 
 /// The reason why a partition's batch was rejected.
@@ -290,14 +290,14 @@ struct ProduceRejection {
 }
 
 impl ProduceRejection {
-    fn into_pending(mut self, index: i32) -> PendingPartition {
+    fn into_pending(mut self, index: PartitionId) -> PendingPartition {
         let leadership = self.leadership.take();
         PendingPartition { response: self.response(index), ack: None, waits_for_followers: false, leadership }
     }
 
-    fn response(self, index: i32) -> PartitionProduceResponse {
+    fn response(self, index: PartitionId) -> PartitionProduceResponse {
         PartitionProduceResponse::default()
-            .with_index(index)
+            .with_index(index.0)
             .with_error_code(self.error.code())
             .with_base_offset(-1)
             .with_log_append_time_ms(-1)

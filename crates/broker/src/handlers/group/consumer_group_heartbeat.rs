@@ -5,6 +5,7 @@ use chronik_coordinator::{Assignment, ConsumerGroupError, Heartbeat, HeartbeatRe
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::consumer_group_heartbeat_response::{Assignment as WireAssignment, TopicPartitions};
 use chronik_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use chronik_protocol::types::PartitionId;
 
 use super::Context;
 use super::{has_consumer_protocol, owned};
@@ -22,7 +23,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ConsumerGroupHeartbeatRequ
     let owned_partitions = request.topic_partitions.map(|topics| {
         let mut owned = Assignment::new();
         for topic in topics {
-            owned.entry(topic.topic_id).or_default().extend(topic.partitions);
+            owned.entry(topic.topic_id).or_default().extend(topic.partitions.into_iter().map(PartitionId));
         }
         owned
     });
@@ -63,7 +64,9 @@ fn to_response(result: Result<HeartbeatResult, ConsumerGroupError>) -> ConsumerG
 
 fn assignment(assignment: Assignment) -> WireAssignment {
     let topics = assignment.into_iter().map(|(topic_id, partitions)| {
-        TopicPartitions::default().with_topic_id(topic_id).with_partitions(partitions.into_iter().collect())
+        TopicPartitions::default()
+            .with_topic_id(topic_id)
+            .with_partitions(partitions.into_iter().map(i32::from).collect())
     });
     WireAssignment::default().with_topic_partitions(topics.collect())
 }

@@ -7,6 +7,7 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use chronik_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use chronik_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId};
 
 use super::Context;
 use crate::groups::Committer;
@@ -33,7 +34,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: OffsetCommitRequest) -> Of
         let check = |partition: &OffsetCommitRequestPartition| {
             match topic_metadata {
                 None if by_topic_id => return Some(ErrorCode::UnknownTopicId),
-                Some(topic_metadata) if topic_metadata.partition(partition.partition_index).is_some() => {}
+                Some(topic_metadata) if topic_metadata.partition(PartitionId(partition.partition_index)).is_some() => {}
                 _ => return Some(ErrorCode::UnknownTopicOrPartition),
             }
             let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
@@ -68,7 +69,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: OffsetCommitRequest) -> Of
         let partitions = errors.into_iter().map(|(index, error)| {
             OffsetCommitResponsePartition::default()
                 .with_partition_index(index)
-                .with_error_code(error.unwrap_or_else(|| error_for(index)).code())
+                .with_error_code(error.unwrap_or_else(|| error_for(PartitionId(index))).code())
         });
         OffsetCommitResponseTopic::default()
             .with_name(name)
@@ -80,9 +81,9 @@ pub(crate) async fn handle(cx: &Context<'_>, request: OffsetCommitRequest) -> Of
 
 fn new_offset(partition: OffsetCommitRequestPartition) -> NewOffset {
     NewOffset {
-        partition: partition.partition_index,
-        offset: partition.committed_offset,
-        leader_epoch: partition.committed_leader_epoch,
+        partition: PartitionId(partition.partition_index),
+        offset: Offset(partition.committed_offset),
+        leader_epoch: LeaderEpoch(partition.committed_leader_epoch),
         metadata: partition.committed_metadata.map(|metadata| metadata.to_string()).unwrap_or_default(),
     }
 }

@@ -6,16 +6,18 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::offset_delete_request::OffsetDeleteRequestTopic;
 use chronik_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use chronik_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
+use chronik_protocol::types::PartitionId;
 
 use super::Context;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     let image = cx.broker.controller.image();
-    let exists = |name: &str, index: i32| image.topic(name).is_some_and(|metadata| metadata.partition(index).is_some());
+    let exists =
+        |name: &str, index: PartitionId| image.topic(name).is_some_and(|metadata| metadata.partition(index).is_some());
     let mut existing = BTreeMap::new();
     for topic in &request.topics {
         if let Some(metadata) = image.topic(&topic.name) {
-            let indexes = topic.partitions.iter().map(|partition| partition.partition_index);
+            let indexes = topic.partitions.iter().map(|partition| PartitionId(partition.partition_index));
             let (_, partitions) = existing.entry(topic.name.to_string()).or_insert_with(|| (metadata.id, Vec::new()));
             partitions.extend(indexes.filter(|index| exists(&topic.name, *index)));
         }
@@ -33,7 +35,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: OffsetDeleteRequest) -> Of
         let partitions = partitions.into_iter().map(|partition| {
             OffsetDeleteResponsePartition::default()
                 .with_partition_index(partition.partition_index)
-                .with_error_code(error_for(partition.partition_index).code())
+                .with_error_code(error_for(PartitionId(partition.partition_index)).code())
         });
         let partitions: Vec<_> = partitions.collect();
         OffsetDeleteResponseTopic::default().with_name(name).with_partitions(partitions)

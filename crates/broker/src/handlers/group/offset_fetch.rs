@@ -18,7 +18,7 @@ use chronik_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseTopics,
 };
 use chronik_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, TopicName};
-use chronik_protocol::types::TopicId;
+use chronik_protocol::types::{PartitionId, TopicId};
 
 use super::Context;
 use crate::handlers::{text, wire_name};
@@ -34,7 +34,7 @@ const FIRST_WITH_TOPIC_IDS: i16 = 10;
 type RequestedTopic = (TopicName, TopicId);
 
 /// A partition index and its committed offset, if any.
-type FetchedOffset<'a> = (i32, Option<&'a CommittedOffset>);
+type FetchedOffset<'a> = (PartitionId, Option<&'a CommittedOffset>);
 
 pub(crate) async fn handle(cx: &Context<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
     let confirmed = confirm_image(cx).await;
@@ -56,9 +56,9 @@ pub(crate) async fn handle(cx: &Context<'_>, request: OffsetFetchRequest) -> Off
     let topics = find(&image, group, requested).into_iter().map(|((name, _), offsets)| {
         let partitions = offsets.into_iter().map(|(index, committed)| {
             OffsetFetchResponsePartition::default()
-                .with_partition_index(index)
-                .with_committed_offset(committed.map_or(-1, |committed| committed.offset))
-                .with_committed_leader_epoch(committed.map_or(-1, |committed| committed.leader_epoch))
+                .with_partition_index(index.0)
+                .with_committed_offset(committed.map_or(-1, |committed| committed.offset.0))
+                .with_committed_leader_epoch(committed.map_or(-1, |committed| committed.leader_epoch.0))
                 .with_metadata(Some(offset_metadata(committed)))
         });
         OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions.collect())
@@ -114,9 +114,9 @@ fn fetch_group(
         let error = if is_unknown { ErrorCode::UnknownTopicId } else { ErrorCode::None };
         let partitions = offsets.into_iter().map(|(index, committed)| {
             OffsetFetchResponsePartitions::default()
-                .with_partition_index(index)
-                .with_committed_offset(committed.map_or(-1, |committed| committed.offset))
-                .with_committed_leader_epoch(committed.map_or(-1, |committed| committed.leader_epoch))
+                .with_partition_index(index.0)
+                .with_committed_offset(committed.map_or(-1, |committed| committed.offset.0))
+                .with_committed_leader_epoch(committed.map_or(-1, |committed| committed.leader_epoch.0))
                 .with_metadata(Some(offset_metadata(committed)))
                 .with_error_code(error.code())
         });
@@ -142,7 +142,7 @@ fn find<'a>(
                 let metadata = if id.is_nil() { image.topic(name) } else { image.topic_by_id(*id) };
                 let offset_of = |index| group.and_then(|group| group.offset(metadata?.id, index));
                 let seen = seen.entry(topic.clone()).or_default();
-                let distinct_indexes = indexes.into_iter().filter(|index| seen.insert(*index));
+                let distinct_indexes = indexes.into_iter().map(PartitionId).filter(|index| seen.insert(*index));
                 let offsets = distinct_indexes.map(|index| (index, offset_of(index))).collect();
                 (topic, offsets)
             })

@@ -224,7 +224,7 @@ impl Partition {
                 return Err(ProduceError::OutOfResources);
             }
             Err(e) => {
-                error!(topic = %self.topic, partition = self.key.index,
+                error!(topic = %self.topic, partition = %self.key.index,
                     "cannot add the partition to the unclean partition list (the logs to recover after a crash) \
                      before writing to it; marking the data directory as failed: {e}");
                 self.fail(state, &e.to_string());
@@ -241,11 +241,11 @@ impl Partition {
                 self.dir.record_write_error(&e);
                 // This is logged at debug level because every produce request can hit the error until disk space or
                 // file descriptors are available again.
-                debug!(topic = %self.topic, partition = self.key.index, "append rejected for lack of disk space or file descriptors: {e}");
+                debug!(topic = %self.topic, partition = %self.key.index, "append rejected for lack of disk space or file descriptors: {e}");
                 ProduceError::OutOfResources
             }
             e => {
-                error!(topic = %self.topic, partition = self.key.index, "cannot append to the log: {e}");
+                error!(topic = %self.topic, partition = %self.key.index, "cannot append to the log: {e}");
                 self.fail(state, &e.to_string());
                 ProduceError::DirectoryFailed
             }

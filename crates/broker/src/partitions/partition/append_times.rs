@@ -102,12 +102,14 @@ mod tests {
         let mut times = AppendTimes::default();
         let week_s = 7 * 24 * 3600;
         for second in 0..=week_s {
-            times.record(second * 10, second * 1_000);
+            times.record(Offset(second * 10), second * 1_000);
             assert!(times.samples.len() <= MAX_SAMPLES);
         }
         for second in (0..=week_s).step_by(997) {
-            let (estimate, age_ms) =
-                (times.estimate_ms(second * 10).expect("the offset is covered by a sample"), (week_s - second) * 1_000);
+            let (estimate, age_ms) = (
+                times.estimate_ms(Offset(second * 10)).expect("the offset is covered by a sample"),
+                (week_s - second) * 1_000,
+            );
             assert!(
                 (estimate - second * 1_000).abs() <= age_ms / AGE_DIVISOR + SAMPLE_INTERVAL_MS,
                 "{second}: {estimate}"
@@ -118,38 +120,38 @@ mod tests {
     #[test]
     fn times_between_samples_are_interpolated() {
         let mut times = AppendTimes::default();
-        times.record(100, 5_000);
-        times.record(150, 5_400);
-        times.record(300, 6_300);
-        assert_eq!(times.estimate_ms(99), None);
-        assert_eq!(times.estimate_ms(100), Some(5_000));
-        assert_eq!(times.estimate_ms(200), Some(5_650));
-        assert_eq!(times.estimate_ms(900), Some(6_300));
+        times.record(Offset(100), 5_000);
+        times.record(Offset(150), 5_400);
+        times.record(Offset(300), 6_300);
+        assert_eq!(times.estimate_ms(Offset(99)), None);
+        assert_eq!(times.estimate_ms(Offset(100)), Some(5_000));
+        assert_eq!(times.estimate_ms(Offset(200)), Some(5_650));
+        assert_eq!(times.estimate_ms(Offset(900)), Some(6_300));
     }
 
     #[test]
     fn burst_is_not_interpolated_across_idle_period() {
         const DAY_MS: i64 = 24 * 3600 * 1_000;
         let mut times = AppendTimes::default();
-        (0..50).for_each(|n| times.record(100 + n, 5_000 + 10 * n));
-        assert_eq!(times.estimate_ms(149), Some(5_490), "the latest append has its exact time");
-        times.record(150, DAY_MS);
-        assert_eq!(times.estimate_ms(149), Some(5_490));
-        assert_eq!(times.estimate_ms(125).map(|ms| ms / 100), Some(52));
-        assert_eq!(times.estimate_ms(150), Some(DAY_MS));
+        (0..50).for_each(|n| times.record(Offset(100 + n), 5_000 + 10 * n));
+        assert_eq!(times.estimate_ms(Offset(149)), Some(5_490), "the latest append has its exact time");
+        times.record(Offset(150), DAY_MS);
+        assert_eq!(times.estimate_ms(Offset(149)), Some(5_490));
+        assert_eq!(times.estimate_ms(Offset(125)).map(|ms| ms / 100), Some(52));
+        assert_eq!(times.estimate_ms(Offset(150)), Some(DAY_MS));
     }
 
     #[test]
     fn sampling_continues_after_clock_jumps_backward() {
         let mut times = AppendTimes::default();
-        times.record(1, 1_000);
-        times.record(2, 9_000);
-        times.record(3, 3_000);
+        times.record(Offset(1), 1_000);
+        times.record(Offset(2), 9_000);
+        times.record(Offset(3), 3_000);
         assert_eq!(
-            (times.estimate_ms(1), times.estimate_ms(2), times.estimate_ms(3)),
+            (times.estimate_ms(Offset(1)), times.estimate_ms(Offset(2)), times.estimate_ms(Offset(3))),
             (Some(1_000), Some(2_000), Some(3_000))
         );
-        times.record(4, 5_000);
-        assert_eq!(times.estimate_ms(4), Some(5_000), "sampling must resume after the clock jump");
+        times.record(Offset(4), 5_000);
+        assert_eq!(times.estimate_ms(Offset(4)), Some(5_000), "sampling must resume after the clock jump");
     }
 }

@@ -103,7 +103,7 @@ impl Partition {
         self.checkpoints.set_first_dirty_offset(topic.as_str(), partition, first_dirty_offset);
         (state.cleaner.checked_below, state.cleaner.next_expiry_ms) = (removal_offset, next_expiry_ms);
         if bytes_before > 0 {
-            info!(%topic, partition, bytes_before, bytes_after, first_dirty_offset, removal_offset, "compacted the log");
+            info!(%topic, %partition, bytes_before, bytes_after, %first_dirty_offset, %removal_offset, "compacted the log");
         }
     }
 
@@ -142,7 +142,7 @@ impl Partition {
         }
         let high_watermark = state.role.high_watermark();
         state.log.plan_compaction(self.first_dirty_offset(), high_watermark, options, now_ms).unwrap_or_else(|e| {
-            warn!(topic = %self.topic, partition = self.key.index, "skipping compaction: cannot determine which segments to compact: {e}");
+            warn!(topic = %self.topic, partition = %self.key.index, "skipping compaction: cannot determine which segments to compact: {e}");
             None
         })
     }
@@ -209,7 +209,7 @@ impl Partition {
     ) -> Result<(), String> {
         let (at, log_end) = (leader_log_start.max(state.log.log_start_offset()), state.log.log_end_offset());
         self.truncate(state, at, |log| log.truncate_fully_and_start_at(at, now_ms))?;
-        warn!(topic = %self.topic, partition = self.key.index, log_end,
+        warn!(topic = %self.topic, partition = %self.key.index, %log_end,
             "discarded this replica's records and replicating them again, because {reason}");
         Ok(())
     }
@@ -222,11 +222,11 @@ impl Partition {
             // The partition was deleted or closed, or the data directory failed, so this error is irrelevant.
             _ if state.rejection.is_some() => {}
             CompactionError::Sync(_) => {
-                error!(%topic, partition, "compaction failed: {e}");
+                error!(%topic, %partition, "compaction failed: {e}");
                 self.fail(&mut state, &e.to_string());
             }
             _ if state.log.is_failed() => {
-                error!(%topic, partition, "compaction failed: {e}");
+                error!(%topic, %partition, "compaction failed: {e}");
                 self.fail(&mut state, &e.to_string());
             }
             CompactionError::Corrupt { .. } => {

@@ -63,14 +63,14 @@ mod tests {
     fn acks_1_completes_without_waiting_for_replication() {
         let mut produces = DelayedProduces::default();
         let mut waiting = [(Acks::All, 2), (Acks::Leader, 3), (Acks::Leader, 1), (Acks::All, 1)]
-            .map(|(acks, end)| produces.wait(acks, end));
+            .map(|(acks, end)| produces.wait(acks, Offset(end)));
         let mut completed = |produces: &mut DelayedProduces, flushed: Offset, high_watermark: Offset| {
             produces.complete(|acks, end| end <= if acks == Acks::All { high_watermark } else { flushed }, |_| Ok(()));
             waiting.each_mut().map(|receiver| receiver.try_recv().is_ok())
         };
-        assert_eq!(completed(&mut produces, 0, 0), [false; 4]);
-        assert_eq!(completed(&mut produces, 3, 0), [false, true, true, false]);
-        assert_eq!(completed(&mut produces, 3, 1), [false, false, false, true]);
-        assert_eq!(completed(&mut produces, 3, 2), [true, false, false, false]);
+        assert_eq!(completed(&mut produces, Offset(0), Offset(0)), [false; 4]);
+        assert_eq!(completed(&mut produces, Offset(3), Offset(0)), [false, true, true, false]);
+        assert_eq!(completed(&mut produces, Offset(3), Offset(1)), [false, false, false, true]);
+        assert_eq!(completed(&mut produces, Offset(3), Offset(2)), [true, false, false, false]);
     }
 }

@@ -6,6 +6,7 @@
 
 mod append;
 mod append_times;
+mod atomic_offset;
 mod compaction;
 mod delayed_produces;
 mod repair;
@@ -19,7 +20,7 @@ mod tests;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 
 use chronik_config::{FlushMode, TopicConfig};
 use chronik_protocol::batch::BatchHeader;
@@ -29,6 +30,7 @@ use parking_lot::{Condvar, Mutex};
 use tokio::time::Instant;
 
 use self::append_times::AppendTimes;
+use self::atomic_offset::AtomicOffset;
 use self::compaction::CleanerState;
 use self::delayed_produces::DelayedProduces;
 use self::repair::RepairState;
@@ -77,22 +79,22 @@ pub(crate) struct Partition {
     checkpoints: Arc<Checkpoints>,
     reader: LogReader,
     state: Mutex<State>,
-    high_watermark: AtomicI64,
+    high_watermark: AtomicOffset,
     /// See [`Role::earlier_high_watermark_bound`]. It is stored before the leader epoch that it belongs to.
-    earlier_high_watermark_bound: AtomicI64,
-    log_start: AtomicI64,
+    earlier_high_watermark_bound: AtomicOffset,
+    log_start: AtomicOffset,
     /// The log start offset in the last applied metadata.
-    committed_start: AtomicI64,
-    log_end: AtomicI64,
+    committed_start: AtomicOffset,
+    log_end: AtomicOffset,
     /// Number of bytes appended since the partition was opened that are below the high watermark.
     readable_bytes: AtomicU64,
     /// Number of bytes appended since the partition was opened. Followers can read all of them.
     appended_bytes: AtomicU64,
     /// The offset below which this log may lack tombstones, because the removal bound covers them.
-    removal_offset: AtomicI64,
+    removal_offset: AtomicOffset,
     /// The offset below which compaction may remove tombstones: the lower of `removal_offset` and the first dirty
     /// offset.
-    clean_offset: AtomicI64,
+    clean_offset: AtomicOffset,
     is_leader: AtomicBool,
     leader_epoch: AtomicI32,
     partition_epoch: AtomicI32,
@@ -174,18 +176,18 @@ impl Partition {
             dir,
             checkpoints,
             reader: log.reader(),
-            high_watermark: AtomicI64::new(role.high_watermark()),
-            earlier_high_watermark_bound: AtomicI64::new(role.earlier_high_watermark_bound()),
-            log_start: AtomicI64::new(log.log_start_offset()),
-            committed_start: AtomicI64::new(metadata.log_start_offset),
+            high_watermark: AtomicOffset::new(role.high_watermark()),
+            earlier_high_watermark_bound: AtomicOffset::new(role.earlier_high_watermark_bound()),
+            log_start: AtomicOffset::new(log.log_start_offset()),
+            committed_start: AtomicOffset::new(metadata.log_start_offset),
             is_incomplete: AtomicBool::new(repair.is_incomplete(&log)),
-            log_end: AtomicI64::new(log.log_end_offset()),
+            log_end: AtomicOffset::new(log.log_end_offset()),
             readable_bytes: AtomicU64::new(0),
             appended_bytes: AtomicU64::new(0),
-            removal_offset: AtomicI64::new(0),
-            clean_offset: AtomicI64::new(0),
+            removal_offset: AtomicOffset::new(Offset(0)),
+            clean_offset: AtomicOffset::new(Offset(0)),
             is_leader: AtomicBool::new(role.is_leader()),
-            leader_epoch: AtomicI32::new(role.epoch()),
+            leader_epoch: AtomicI32::new(role.epoch().0),
             partition_epoch: AtomicI32::new(metadata.partition_epoch),
             state: Mutex::new(State {
                 log,
@@ -275,14 +277,14 @@ impl Partition {
             high_watermark,
             log_start: self.log_start.load(Ordering::Acquire),
             log_end: self.log_end.load(Ordering::Acquire),
-            leader_epoch: self.leader_epoch.load(Ordering::Acquire),
+            leader_epoch: LeaderEpoch(self.leader_epoch.load(Ordering::Acquire)),
         }
     }
 
     /// Returns the offsets and whether the high watermark is current. Does not take the state lock.
     pub(crate) fn listed_offsets(&self) -> ListedOffsets {
         // The leader epoch is read first, so that a concurrent role change cannot attribute older offsets to it.
-        let leader_epoch = self.leader_epoch.load(Ordering::Acquire);
+        let leader_epoch = LeaderEpoch(self.leader_epoch.load(Ordering::Acquire));
         let bound = self.earlier_high_watermark_bound.load(Ordering::Acquire);
         let offsets = Offsets { leader_epoch, ..self.offsets() };
         ListedOffsets { offsets, is_current: offsets.high_watermark >= bound }

@@ -37,7 +37,7 @@ impl RepairState {
     pub(super) fn new(log: &Log) -> Self {
         let found_below = log.options().replica.and_then(|_| live_ranges(log).map(|range| range.to_offset).max());
         RepairState {
-            found_below: found_below.unwrap_or(0),
+            found_below: found_below.unwrap_or(Offset(0)),
             has_lost_end: found_below == Some(log.log_end_offset()),
             verdicts: Vec::new(),
         }
@@ -114,10 +114,10 @@ impl Partition {
         let CorruptRange { from_offset, to_offset, .. } = range;
         match verdict {
             _ if state.repair.verdict(&range) == Some(verdict) => {}
-            RepairVerdict::Rebuild => warn!(%topic, partition, from_offset, to_offset,
+            RepairVerdict::Rebuild => warn!(%topic, %partition, %from_offset, %to_offset,
                 "corrupt or missing records cannot be repaired in place; this replica leaves the ISR and replicates \
                  them again"),
-            RepairVerdict::Lost => error!(%topic, partition, from_offset, to_offset,
+            RepairVerdict::Lost => error!(%topic, %partition, %from_offset, %to_offset,
                 "corrupt or missing records cannot be repaired, because no other replica has them"),
         }
         let ranges = state.log.corrupt_ranges();
@@ -145,7 +145,7 @@ impl Partition {
     /// their whole range is needed.
     pub(crate) fn repair_fetch_position(&self, range: &CorruptRange) -> (Offset, LeaderEpoch) {
         let state = self.state.lock();
-        let deleted_to = if range.is_missing() { state.log.log_start_offset() } else { 0 };
+        let deleted_to = if range.is_missing() { state.log.log_start_offset() } else { Offset(0) };
         let from = range.from_offset.max(deleted_to);
         (from, state.log.epoch_at(from - 1))
     }
@@ -169,7 +169,7 @@ impl Partition {
         match repaired {
             Ok(fits) => Some(fits),
             Err(e) => {
-                warn!(topic = %self.topic, partition = self.key.index, "cannot overwrite corrupt records with the copy from another replica; they remain corrupt: {e}");
+                warn!(topic = %self.topic, partition = %self.key.index, "cannot overwrite corrupt records with the copy from another replica; they remain corrupt: {e}");
                 if state.log.is_failed() {
                     self.fail(&mut state, &e.to_string());
                 }
@@ -220,9 +220,9 @@ impl Partition {
         let (topic, partition, offset) = (&self.topic, self.key.index, offset.max(state.log.log_start_offset()));
         let end = state.log.end_after_truncation(offset).map_err(|e| e.to_string());
         match end.and_then(|end| self.truncate(&mut state, end, |log| log.truncate_to(offset))) {
-            Ok(()) => info!(%topic, partition, offset,
+            Ok(()) => info!(%topic, %partition, %offset,
                 "truncated the log at records that cannot be repaired in place; replicating the rest from the leader"),
-            Err(reason) => warn!(%topic, partition, offset,
+            Err(reason) => warn!(%topic, %partition, %offset,
                 "cannot truncate the log at records that cannot be repaired in place; retrying: {reason}"),
         }
     }
@@ -246,7 +246,7 @@ impl Partition {
                 Some((log_start_offset, 0))
             }
             Err(ReadError::Io(e)) => {
-                warn!(topic = %self.topic, partition = self.key.index, from_offset = from,
+                warn!(topic = %self.topic, partition = %self.key.index, from_offset = %from,
                     "cannot read the log; the current scrub (background scan for corrupt records) skips the rest of \
                      this partition: {e}");
                 None

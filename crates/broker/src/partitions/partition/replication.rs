@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::fault_injection::{Fault, is_injected};
-use chronik_protocol::types::{BrokerId, Offset};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_replication::{
     AlterPartition, EpochEnd, FetchPosition, FetchReply, FollowerAction, LeaderOffsets, Registration, ReplicaFetch,
     ReplicaFetchError,
@@ -191,7 +191,7 @@ impl Partition {
             FollowerAction::Ignore => return NextFetch::ResetSession,
             FollowerAction::Overlap { first } => {
                 let (topic, partition) = (&self.topic, self.key.index);
-                error!(%topic, partition, base_offset = first, log_end_offset = local_log.end,
+                error!(%topic, %partition, base_offset = %first, log_end_offset = %local_log.end,
                     "the leader sent a batch that starts before this replica's log end offset; discarding the \
                      response and retrying after a backoff");
                 return NextFetch::BackOff;
@@ -213,7 +213,7 @@ impl Partition {
             Ok(()) => NextFetch::Continue,
             Err(reason) => {
                 if logged.as_ref() != Some(&reason) {
-                    warn!(topic = %self.topic, partition = self.key.index, "cannot apply the leader's fetch response; retrying after a backoff: {reason}");
+                    warn!(topic = %self.topic, partition = %self.key.index, "cannot apply the leader's fetch response; retrying after a backoff: {reason}");
                 }
                 NextFetch::BackOff
             }
@@ -297,7 +297,11 @@ impl Partition {
     ///
     /// `epoch` is the leader epoch of the next batch fetched from the leader. Epochs never decrease within a log, so
     /// the last local batch counts as corrupt if it alone has a higher epoch.
-    fn truncate_batch_with_bad_epoch(&self, state: &mut MutexGuard<'_, State>, epoch: i32) -> Result<(), String> {
+    fn truncate_batch_with_bad_epoch(
+        &self,
+        state: &mut MutexGuard<'_, State>,
+        epoch: LeaderEpoch,
+    ) -> Result<(), String> {
         let last = state.log.end_after_truncation(state.log.log_end_offset() - 1).map_err(|e| e.to_string())?;
         if state.log.latest_epoch() > epoch && state.log.epoch_at(last - 1) <= epoch {
             self.truncate(state, last, |log| log.truncate_to(last))?;
@@ -348,16 +352,16 @@ impl Partition {
     fn report_truncation(&self, truncated: Range<Offset>, lost: Option<Range<Offset>>) {
         let (topic, partition) = (&self.topic, self.key.index);
         if !truncated.is_empty() {
-            self.metrics.truncated_records.inc_by(truncated.end.abs_diff(truncated.start));
+            self.metrics.truncated_records.inc_by(truncated.end.0.abs_diff(truncated.start.0));
             info!(
-                %topic, partition, from_offset = truncated.start, to_offset = truncated.end,
+                %topic, %partition, from_offset = %truncated.start, to_offset = %truncated.end,
                 "truncated records that the leader does not have"
             );
         }
         if let Some(lost) = lost {
-            self.metrics.lost_records.inc_by(lost.end.abs_diff(lost.start));
+            self.metrics.lost_records.inc_by(lost.end.0.abs_diff(lost.start.0));
             error!(
-                %topic, partition, from_offset = lost.start, to_offset = lost.end,
+                %topic, %partition, from_offset = %lost.start, to_offset = %lost.end,
                 "committed records are lost: the elected leader does not have them, so this replica truncated them"
             );
         }
@@ -384,7 +388,7 @@ impl Partition {
     }
 }
 
-fn epoch_end(log: &chronik_storage::Log, epoch: i32) -> EpochEnd {
+fn epoch_end(log: &chronik_storage::Log, epoch: LeaderEpoch) -> EpochEnd {
     let (epoch, end_offset) = log.end_offset_for_epoch(epoch);
     EpochEnd { epoch, end_offset }
 }

@@ -28,7 +28,7 @@ impl Partition {
             // deleted.
             let reset = self.truncate(&mut state, offset, |log| log.truncate_fully_and_start_at(offset, now_ms));
             if let Err(reason) = reset {
-                warn!(topic = %self.topic, partition = self.key.index, "cannot reset the follower's log to the new log start offset: {reason}");
+                warn!(topic = %self.topic, partition = %self.key.index, "cannot reset the follower's log to the new log start offset: {reason}");
             }
         }
         state.log.advance_log_start(offset);
@@ -58,7 +58,7 @@ impl Partition {
         let (topic_id, partition) = (self.key.topic_id, self.key.index);
         let offset = state.log.start_after_retention(now_ms, state.role.high_watermark());
         let offset = offset
-            .inspect_err(|e| error!(topic = %self.topic, partition, "cannot apply retention to the log: {e}"))
+            .inspect_err(|e| error!(topic = %self.topic, %partition, "cannot apply retention to the log: {e}"))
             .ok()?;
         let leader_epoch = Some(state.role.epoch());
         (offset > self.committed_start()).then_some(ChangeLogStart { topic_id, partition, offset, leader_epoch })
@@ -94,7 +94,7 @@ impl Partition {
         match retained {
             Ok(retained) => Some(retained).filter(|retained| retained.removed_segments > 0),
             Err(e) => {
-                error!(topic = %self.topic, partition = self.key.index, "cannot apply retention to the log: {e}");
+                error!(topic = %self.topic, partition = %self.key.index, "cannot apply retention to the log: {e}");
                 if state.log.is_failed() {
                     self.fail(&mut state, &e);
                 }

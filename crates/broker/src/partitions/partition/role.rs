@@ -126,7 +126,7 @@ impl Partition {
         (state.has_other_replicas, state.last_fetch_at) = (metadata.replicas() != [node_id], None);
         self.publish_removal_offset(state);
         self.is_leader.store(state.role.is_leader(), Ordering::Release);
-        self.leader_epoch.store(state.role.epoch(), Ordering::Release);
+        self.leader_epoch.store(state.role.epoch().0, Ordering::Release);
         if !state.role.is_leader() {
             // Waiting produce requests fail, because the new leader may not have their records.
             state.produces.fail_all(&ProduceError::NotLeader);

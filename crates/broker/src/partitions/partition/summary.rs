@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use chronik_metadata::request::{LogSummary, LogTrust};
 use chronik_protocol::fault_injection::{Fault, is_injected};
-use chronik_protocol::types::LeaderEpoch;
+use chronik_protocol::types::{LeaderEpoch, Offset};
 
 use super::Partition;
 
@@ -40,7 +40,8 @@ impl Partition {
             }
         }
         let has_records = end_offset > log.log_start_offset();
-        let (last_epoch, end_offset) = if has_records { (log.epoch_at(end_offset - 1), end_offset) } else { (-1, 0) };
+        let (last_epoch, end_offset) =
+            if has_records { (log.epoch_at(end_offset - 1), end_offset) } else { (LeaderEpoch::UNKNOWN, Offset(0)) };
         Some(LogSummary { trust: LogTrust::Incomplete, last_epoch, end_offset })
     }
 }

@@ -109,7 +109,7 @@ impl Partition {
             // The error is ignored because the files of a deleted topic may already be removed.
             Err(_) if matches!(state.rejection, Some(ProduceError::Deleted)) => {}
             Err(e) => {
-                error!(topic = %self.topic, partition = self.key.index, "fsync of the log failed: {e}");
+                error!(topic = %self.topic, partition = %self.key.index, "fsync of the log failed: {e}");
                 self.fail(state, &e.to_string());
             }
         }
@@ -254,12 +254,12 @@ impl Partition {
                 true
             }
             Err(e) if state.log.is_failed() => {
-                error!(topic = %self.topic, partition = self.key.index, "cannot flush and close the log: {e}");
+                error!(topic = %self.topic, partition = %self.key.index, "cannot flush and close the log: {e}");
                 self.fail(state, &e.to_string());
                 false
             }
             Err(e) => {
-                warn!(topic = %self.topic, partition = self.key.index,
+                warn!(topic = %self.topic, partition = %self.key.index,
                     "cannot close the partition's log (for example, when unloading an idle partition); the log stays \
                      open and usable. Check free disk space and the open file limit: {e}");
                 // The log stays open, and produce requests may still be waiting for an fsync.

@@ -19,6 +19,7 @@ use chronik_protocol::Uuid;
 use chronik_protocol::batch::HEADER_LEN;
 use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 use chronik_protocol::validate::ValidatedBatch;
 use chronik_replication::{Acks, EpochEnd, FetchReply, LeaderOffsets, RepairVerdict};
 use chronik_storage::{CheckpointedOffsets, FileCache, LastShutdown, ReplicaOptions};
@@ -81,8 +82,8 @@ impl Fixture {
         (env.random, env.disk, env.tasks) = (Random::from_seed(1), Arc::new(disk.clone()), syncs.clone());
         let dir = Arc::new(DataDir::open(env, Path::new(DIR), (1, true), None).expect("the data directory opens"));
         dir.unclean().finish_recovery(BTreeSet::new()).expect("recovery finishes");
-        let key = PartitionKey { topic_id: Uuid::from_u128(7), index: 0 };
-        let checkpointed = CheckpointedOffsets { log_start_offset: 0, recovery_point: 0 };
+        let key = PartitionKey { topic_id: Uuid::from_u128(7), index: PartitionId(0) };
+        let checkpointed = CheckpointedOffsets { log_start_offset: Offset(0), recovery_point: Offset(0) };
         let files = FileCache::new(Arc::new(disk.clone()), BlockPool::default());
         let path = Path::new(DIR).join("t-0");
         let (log, _) =
@@ -93,14 +94,14 @@ impl Fixture {
         let checkpoints = Arc::new(Checkpoints::open(dir.clone()).expect("the checkpoints load"));
         let params = PartitionParams {
             key,
-            opened_at: 0,
+            opened_at: Offset(0),
             topic,
             log,
             config: config(mode),
             metadata: &metadata,
-            high_watermark: 0,
+            high_watermark: Offset(0),
         };
-        let partition = Partition::new(params, 1, 0, checkpoints, dir, Arc::default());
+        let partition = Partition::new(params, BrokerId(1), 0, checkpoints, dir, Arc::default());
         Fixture { partition: Arc::new(partition), syncs, disk }
     }
 
@@ -112,15 +113,23 @@ impl Fixture {
         assert!(old.close());
         damage(&disk, &path.join(format!("{offset:020}.log")));
         let files = FileCache::new(Arc::new(disk.clone()), BlockPool::default());
-        let replica = Some(ReplicaOptions { log_start_offset: 0, is_compacted: false });
+        let replica = Some(ReplicaOptions { log_start_offset: Offset(0), is_compacted: false });
         let options = LogOptions { replica, ..LogOptions::default() };
-        let checkpointed = CheckpointedOffsets { log_start_offset: 0, recovery_point: 3 };
+        let checkpointed = CheckpointedOffsets { log_start_offset: Offset(0), recovery_point: Offset(3) };
         let (log, _) = Log::open_in(&files, path, old.key.topic_id, options, checkpointed, LastShutdown::Clean, 0)
             .expect("the damaged log opens");
         let (key, topic, metadata) = (old.key, old.topic.clone(), &led_by(1, 0));
-        let params =
-            PartitionParams { key, opened_at: 0, topic, log, config: config("async"), metadata, high_watermark: 3 };
-        let partition = Partition::new(params, 1, 0, old.checkpoints.clone(), old.dir.clone(), Arc::default());
+        let params = PartitionParams {
+            key,
+            opened_at: Offset(0),
+            topic,
+            log,
+            config: config("async"),
+            metadata,
+            high_watermark: Offset(3),
+        };
+        let partition =
+            Partition::new(params, BrokerId(1), 0, old.checkpoints.clone(), old.dir.clone(), Arc::default());
         Fixture { partition: Arc::new(partition), syncs, disk }
     }
 
@@ -134,7 +143,7 @@ impl Fixture {
     /// Overwrites the first corrupt range with the batch at `offset` of an intact replica.
     fn repair(&self, offset: Offset) {
         let intact = Fixture::with_three_segments();
-        let batch = intact.partition.reader.read(offset, 1, true, 3).expect("the batch is readable");
+        let batch = intact.partition.reader.read(offset, 1, true, Offset(3)).expect("the batch is readable");
         assert_eq!(self.partition.repair(&self.partition.ranges_to_repair()[0], &batch, 0), Some(true));
     }
 
@@ -172,8 +181,8 @@ fn led_by(leader: i32, leader_epoch: i32) -> chronik_metadata::Partition {
         ..PartitionRecord::default()
     };
     let mut image = Image::default();
-    image.apply(0, 0, &[Record::Topic(topic), Record::Partition(partition)]);
-    image.partition(topic_id, 0).expect("the partition exists").clone()
+    image.apply(Offset(0), LeaderEpoch(0), &[Record::Topic(topic), Record::Partition(partition)]);
+    image.partition(topic_id, PartitionId(0)).expect("the partition exists").clone()
 }
 
 fn config(mode: &str) -> Arc<TopicConfig> {
@@ -187,23 +196,23 @@ fn delete_file(disk: &SimDisk, path: &Path) {
 #[test]
 fn replica_that_lost_a_segment_is_incomplete_until_it_is_repaired() {
     for offset in 0..3 {
-        let fixture = Fixture::damaged(offset, delete_file);
+        let fixture = Fixture::damaged(Offset(offset), delete_file);
         let partition = &fixture.partition;
-        partition.apply_metadata(1, &led_by(2, 1), 0);
+        partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
         assert!(partition.is_incomplete() && partition.next_fetch().is_none(), "segment {offset}");
-        assert_eq!((partition.offsets().log_start, partition.offsets().log_end), (0, 3));
-        fixture.repair(offset);
+        assert_eq!((partition.offsets().log_start, partition.offsets().log_end), (Offset(0), Offset(3)));
+        fixture.repair(Offset(offset));
         assert!(!partition.is_incomplete() && partition.next_fetch().is_some(), "segment {offset}");
     }
 }
 
 #[test]
 fn records_that_are_deleted_or_lost_everywhere_do_not_make_a_replica_incomplete() {
-    let deleted = Fixture::damaged(0, delete_file).partition;
-    deleted.advance_log_start(1, 0);
+    let deleted = Fixture::damaged(Offset(0), delete_file).partition;
+    deleted.advance_log_start(Offset(1), 0);
     assert!(!deleted.is_incomplete());
 
-    let lost = Fixture::damaged(0, delete_file).partition;
+    let lost = Fixture::damaged(Offset(0), delete_file).partition;
     lost.mark_unrepairable(lost.reader.corrupt_ranges()[0], RepairVerdict::Lost);
     assert!(!lost.is_incomplete() && !lost.is_repairable());
 }
@@ -211,16 +220,16 @@ fn records_that_are_deleted_or_lost_everywhere_do_not_make_a_replica_incomplete(
 #[test]
 fn replica_is_rebuilt_only_as_a_follower() {
     for offset in 0..3 {
-        let partition = Fixture::damaged(offset, delete_file).partition;
+        let partition = Fixture::damaged(Offset(offset), delete_file).partition;
         partition.mark_unrepairable(partition.reader.corrupt_ranges()[0], RepairVerdict::Rebuild);
-        assert_eq!(partition.rebuild_offset(), Some(offset));
-        assert_eq!(partition.next_intact_offset(offset), Some(offset + 1).filter(|next| *next < 3));
-        partition.maybe_rebuild(offset, 1, &led_by(1, 0), 1_000);
+        assert_eq!(partition.rebuild_offset(), Some(Offset(offset)));
+        assert_eq!(partition.next_intact_offset(Offset(offset)), Some(Offset(offset + 1)).filter(|next| *next < 3));
+        partition.maybe_rebuild(Offset(offset), BrokerId(1), &led_by(1, 0), 1_000);
         assert!(partition.is_incomplete() && partition.offsets().log_end == 3, "a leader must keep its records");
-        partition.apply_metadata(1, &led_by(2, 1), 0);
-        partition.maybe_rebuild(offset, 1, &led_by(2, 1), 1_000);
+        partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
+        partition.maybe_rebuild(Offset(offset), BrokerId(1), &led_by(2, 1), 1_000);
         assert!(!partition.is_incomplete() && !partition.has_corruption());
-        assert_eq!(partition.next_fetch().map(|next| next.offset), Some(offset));
+        assert_eq!(partition.next_fetch().map(|next| next.offset), Some(Offset(offset)));
     }
 }
 
@@ -231,23 +240,23 @@ fn idempotent_producer_waits_until_its_corrupt_batch_is_repaired() {
     let flip = |disk: &SimDisk, path: &Path| {
         disk.corrupt(path, |bytes| bytes[PRODUCER_ID_END] ^= 1).expect("the file exists");
     };
-    let fixture = Fixture::damaged(2, flip);
+    let fixture = Fixture::damaged(Offset(2), flip);
     assert!(matches!(fixture.try_append(2), Err(ProduceError::Repairing)));
-    fixture.repair(2);
-    assert_eq!((fixture.append(2).base_offset, fixture.partition.offsets().log_end), (2, 3));
+    fixture.repair(Offset(2));
+    assert_eq!((fixture.append(2).base_offset, fixture.partition.offsets().log_end), (Offset(2), Offset(3)));
 }
 
 #[test]
 fn follower_adopts_only_the_log_start_offset_in_the_metadata() {
     let partition = Fixture::with_three_segments().partition;
-    partition.apply_metadata(1, &led_by(2, 1), 0);
+    partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
     for result in [FetchReply::Records { first: None }, FetchReply::Failed(ErrorCode::OffsetOutOfRange)] {
         let position = partition.next_fetch().expect("the follower can fetch");
-        let offsets = LeaderOffsets { log_start: 5, high_watermark: 9 };
+        let offsets = LeaderOffsets { log_start: Offset(5), high_watermark: Offset(9) };
         let response =
-            LeaderResponse { result, records: &[], offsets, log_end: 9, is_complete: true, clean_offset: None };
+            LeaderResponse { result, records: &[], offsets, log_end: Offset(9), is_complete: true, clean_offset: None };
         partition.apply_leader_response(&position, &response, 0);
-        assert_eq!((partition.offsets().log_start, partition.offsets().log_end), (0, 3), "{result:?}");
+        assert_eq!((partition.offsets().log_start, partition.offsets().log_end), (Offset(0), Offset(3)), "{result:?}");
     }
 }
 
@@ -257,8 +266,8 @@ fn replicated_partition_deletes_expired_records_after_the_new_start_is_committed
     let now_ms = LogOptions::default().retention_ms + 1;
     assert_eq!(partition.apply_retention(now_ms), 0);
     let proposal = partition.log_start_proposal(now_ms).expect("all records have expired");
-    assert_eq!((proposal.offset, proposal.leader_epoch), (3, Some(0)));
-    partition.advance_log_start(3, 0);
+    assert_eq!((proposal.offset, proposal.leader_epoch), (Offset(3), Some(LeaderEpoch(0))));
+    partition.advance_log_start(Offset(3), 0);
     assert!(partition.apply_retention(0) > 0);
     assert_eq!((partition.size_bytes(), partition.log_start_proposal(now_ms)), (0, None));
 }
@@ -268,7 +277,7 @@ fn replica_on_a_full_disk_applies_retention_without_the_controller() {
     let partition = Fixture::with_three_segments().partition;
     partition.dir.record_disk_full(0);
     assert!(partition.apply_retention(LogOptions::default().retention_ms + 1) > 0);
-    assert_eq!(partition.log_start_proposal(0).map(|proposal| proposal.offset), Some(3));
+    assert_eq!(partition.log_start_proposal(0).map(|proposal| proposal.offset), Some(Offset(3)));
 }
 
 #[test]
@@ -278,7 +287,7 @@ fn failed_deletion_does_not_advance_the_log_start_offset() {
     let path_contains = "00000000000000000000.log".to_owned();
     disk.inject_fault(FaultRule { call: DiskCall::Entry, path_contains, after: 0, times: 1, failure: Failure::Eio });
     partition.apply_retention(LogOptions::default().retention_ms + 1);
-    assert_eq!((partition.dir.has_failed(), partition.offsets().log_start), (true, 0));
+    assert_eq!((partition.dir.has_failed(), partition.offsets().log_start), (true, Offset(0)));
 }
 
 #[test]
@@ -325,15 +334,15 @@ fn bytes_are_readable_once_below_high_watermark() {
     fixture.append(0);
     // The second record is appended while the fsync of the first is pending.
     fixture.append(1);
-    assert_eq!(readable(), (0, 0));
+    assert_eq!(readable(), (0, Offset(0)));
     fixture.syncs.run_one();
     let (first, _) = readable();
-    assert_eq!(readable(), (fixture.partition.size_bytes() / 2, 1));
+    assert_eq!(readable(), (fixture.partition.size_bytes() / 2, Offset(1)));
     fixture.syncs.run_one();
-    assert_eq!(readable(), (2 * first, 2));
+    assert_eq!(readable(), (2 * first, Offset(2)));
     fixture.set_flush_mode("async");
     fixture.append(2);
-    assert_eq!(readable(), (fixture.partition.size_bytes(), 3));
+    assert_eq!(readable(), (fixture.partition.size_bytes(), Offset(3)));
 }
 
 #[test]
@@ -348,8 +357,8 @@ fn watchers_are_notified_of_every_fetch_visible_change() {
     };
     assert_notifies("an append, which followers can read", &|| drop(fixture.append(0)), &[7]);
     assert_notifies("the high watermark advances", &|| fixture.syncs.run_one(), &[7]);
-    assert_notifies("the log start offset advances", &|| partition.advance_log_start(1, 0), &[7]);
-    assert_notifies("the log start offset is unchanged", &|| partition.advance_log_start(1, 0), &[]);
+    assert_notifies("the log start offset advances", &|| partition.advance_log_start(Offset(1), 0), &[7]);
+    assert_notifies("the log start offset is unchanged", &|| partition.advance_log_start(Offset(1), 0), &[]);
     assert_notifies("the partition is deleted", &|| partition.delete(), &[7]);
 }
 
@@ -361,7 +370,7 @@ fn retention_leaves_concurrent_appends_for_the_next_run() {
     fixture.append(0);
     let end = fixture.partition.offsets().high_watermark;
     let removed = fixture.partition.retention_step(now_ms, end).expect("a segment is deleted");
-    assert_eq!((removed.removed_segments, removed.log_start_offset), (1, 1));
+    assert_eq!((removed.removed_segments, removed.log_start_offset), (1, Offset(1)));
     fixture.append(1);
     assert_eq!(fixture.partition.retention_step(now_ms, end), None);
     assert!(fixture.partition.apply_retention(now_ms) > 0);
@@ -412,7 +421,7 @@ fn role_changes_keep_the_log_open() {
         (Arc::new(Waiter::default()), fixture.append(0).ack.expect("the append waits for an fsync"));
     let _watch = partition.watches().add(&waiter, 7);
 
-    partition.apply_metadata(1, &led_by(2, 1), 0);
+    partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
     assert!(
         matches!(ack.try_recv(), Ok(Err(ProduceError::NotLeader))),
         "a waiting produce must fail because the new leader may not have its records"
@@ -427,14 +436,17 @@ fn role_changes_keep_the_log_open() {
         "only the leader's response advances a follower's high watermark"
     );
 
-    partition.apply_metadata(1, &led_by(1, 2), 0);
-    partition.apply_metadata(1, &led_by(2, 1), 0);
+    partition.apply_metadata(BrokerId(1), &led_by(1, 2), 0);
+    partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
     assert!(partition.is_leader(), "metadata with an older leader epoch must be ignored");
-    assert_eq!(partition.offsets(), Offsets { high_watermark: 1, log_start: 0, log_end: 1, leader_epoch: 2 });
+    assert_eq!(
+        partition.offsets(),
+        Offsets { high_watermark: Offset(1), log_start: Offset(0), log_end: Offset(1), leader_epoch: LeaderEpoch(2) }
+    );
     let mut ack = fixture.append(1).ack.expect("the append waits for an fsync");
     fixture.syncs.run_one();
     assert!(matches!(ack.try_recv(), Ok(Ok(()))));
-    assert_eq!(partition.end_offset_for_epoch(0), (0, 1));
+    assert_eq!(partition.end_offset_for_epoch(LeaderEpoch(0)), (LeaderEpoch(0), Offset(1)));
     assert_eq!(partition.log_epoch(), 2);
 }
 
@@ -452,21 +464,29 @@ fn truncation_lowers_the_recovery_point_first() {
     }
     partition.checkpoint();
     partition.checkpoints.write().expect("the checkpoints are written");
-    let recovery_point =
-        || Checkpoints::open(partition.dir.clone()).expect("the checkpoints load").get("t", 0).recovery_point;
+    let recovery_point = || {
+        Checkpoints::open(partition.dir.clone()).expect("the checkpoints load").get("t", PartitionId(0)).recovery_point
+    };
     assert_eq!(recovery_point(), 3);
 
-    partition.apply_metadata(1, &led_by(2, 1), 0);
+    partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
     let position = partition.next_fetch().expect("the follower can fetch");
-    let result = FetchReply::Diverges(EpochEnd { epoch: 0, end_offset: 1 });
-    let offsets = LeaderOffsets { log_start: 0, high_watermark: 1 };
-    let response = LeaderResponse { result, records: &[], offsets, log_end: -1, is_complete: true, clean_offset: None };
+    let result = FetchReply::Diverges(EpochEnd { epoch: LeaderEpoch(0), end_offset: Offset(1) });
+    let offsets = LeaderOffsets { log_start: Offset(0), high_watermark: Offset(1) };
+    let response = LeaderResponse {
+        result,
+        records: &[],
+        offsets,
+        log_end: Offset::UNKNOWN,
+        is_complete: true,
+        clean_offset: None,
+    };
     fixture.disk.set_capacity(0);
     assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::BackOff);
-    assert_eq!((partition.offsets().log_end, recovery_point()), (3, 3));
+    assert_eq!((partition.offsets().log_end, recovery_point()), (Offset(3), Offset(3)));
     fixture.disk.set_capacity(1 << 30);
     assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::ResetSession);
-    assert_eq!((partition.offsets().log_end, recovery_point()), (1, 1));
+    assert_eq!((partition.offsets().log_end, recovery_point()), (Offset(1), Offset(1)));
     assert_eq!(partition.metrics.truncated_records.get(), 2, "the records must be counted as truncated only once");
 }
 
@@ -481,17 +501,27 @@ fn follower_resets_session_after_truncation_to_get_high_watermark() {
         fixture.append(sequence);
         fixture.syncs.run_one();
     }
-    partition.apply_metadata(1, &led_by(2, 1), 0);
-    let offsets = LeaderOffsets { log_start: 0, high_watermark: 1 };
+    partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
+    let offsets = LeaderOffsets { log_start: Offset(0), high_watermark: Offset(1) };
     let apply_response = |result| {
         let position = partition.next_fetch().expect("the follower can fetch");
         partition.apply_leader_response(
             &position,
-            &LeaderResponse { result, records: &[], offsets, log_end: -1, is_complete: true, clean_offset: None },
+            &LeaderResponse {
+                result,
+                records: &[],
+                offsets,
+                log_end: Offset::UNKNOWN,
+                is_complete: true,
+                clean_offset: None,
+            },
             0,
         )
     };
-    assert_eq!(apply_response(FetchReply::Diverges(EpochEnd { epoch: 0, end_offset: 1 })), NextFetch::ResetSession);
+    assert_eq!(
+        apply_response(FetchReply::Diverges(EpochEnd { epoch: LeaderEpoch(0), end_offset: Offset(1) })),
+        NextFetch::ResetSession
+    );
     assert_eq!(apply_response(FetchReply::Records { first: None }), NextFetch::Continue);
     assert_eq!(partition.offsets().high_watermark, 1);
 }
@@ -504,23 +534,30 @@ fn follower_rejects_batch_with_epoch_newer_than_leader() {
     let partition = &fixture.partition;
     fixture.append(0);
     fixture.syncs.run_one();
-    let mut next = partition.reader.read(0, 1, true, 1).expect("the batch is readable").to_vec();
+    let mut next = partition.reader.read(Offset(0), 1, true, Offset(1)).expect("the batch is readable").to_vec();
     // Bytes 7 and 15 are the least significant bytes of the base offset and the leader epoch.
     (next[7], next[15]) = (1, 65);
-    partition.apply_metadata(1, &led_by(2, 1), 0);
-    let offsets = LeaderOffsets { log_start: 0, high_watermark: 1 };
+    partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
+    let offsets = LeaderOffsets { log_start: Offset(0), high_watermark: Offset(1) };
     let apply_response = |records: &[u8]| {
         let (position, result) =
-            (partition.next_fetch().expect("the follower can fetch"), FetchReply::Records { first: Some(1) });
+            (partition.next_fetch().expect("the follower can fetch"), FetchReply::Records { first: Some(Offset(1)) });
         partition.apply_leader_response(
             &position,
-            &LeaderResponse { result, records, offsets, log_end: -1, is_complete: true, clean_offset: None },
+            &LeaderResponse {
+                result,
+                records,
+                offsets,
+                log_end: Offset::UNKNOWN,
+                is_complete: true,
+                clean_offset: None,
+            },
             0,
         )
     };
-    assert_eq!((apply_response(&next), partition.offsets().log_end), (NextFetch::BackOff, 1));
+    assert_eq!((apply_response(&next), partition.offsets().log_end), (NextFetch::BackOff, Offset(1)));
     next[15] = 1;
-    assert_eq!((apply_response(&next), partition.offsets().log_end), (NextFetch::Continue, 2));
+    assert_eq!((apply_response(&next), partition.offsets().log_end), (NextFetch::Continue, Offset(2)));
 }
 
 #[test]
@@ -528,27 +565,36 @@ fn follower_that_copied_a_compacted_log_keeps_its_last_batch_in_a_crash() {
     let Fixture { partition, disk, .. } = Fixture::new("sync");
     let config = TopicConfig::resolve(&Settings::defaults(), [("cleanup.policy", "compact")].into_iter());
     partition.set_config(Arc::new(config), LogOptions::default());
-    partition.apply_metadata(1, &led_by(2, 1), 0);
+    partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
     let batch = |offset: Offset| {
         let mut builder = BatchBuilder::new().base_offset(offset);
         builder.push(0, Some(b"k"), Some(b"v"), &[]);
         builder.build().expect("the batch builds").to_vec()
     };
-    let records = [batch(0), batch(5)].concat();
+    let records = [batch(Offset(0)), batch(Offset(5))].concat();
     let position = partition.next_fetch().expect("the follower can fetch");
-    let (result, offsets) = (FetchReply::Records { first: Some(0) }, LeaderOffsets { log_start: 0, high_watermark: 6 });
-    let response =
-        LeaderResponse { result, records: &records, offsets, log_end: -1, is_complete: false, clean_offset: None };
+    let (result, offsets) = (
+        FetchReply::Records { first: Some(Offset(0)) },
+        LeaderOffsets { log_start: Offset(0), high_watermark: Offset(6) },
+    );
+    let response = LeaderResponse {
+        result,
+        records: &records,
+        offsets,
+        log_end: Offset::UNKNOWN,
+        is_complete: false,
+        clean_offset: None,
+    };
     assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::Continue);
     partition.flush();
 
     let files = FileCache::new(Arc::new(disk.image(CrashMode::KeepNone, 1)), BlockPool::default());
-    let replica = Some(ReplicaOptions { log_start_offset: 0, is_compacted: true });
+    let replica = Some(ReplicaOptions { log_start_offset: Offset(0), is_compacted: true });
     let (path, options) = (Path::new(DIR).join("t-0"), LogOptions { replica, ..LogOptions::default() });
-    let checkpointed = CheckpointedOffsets { log_start_offset: 0, recovery_point: 0 };
+    let checkpointed = CheckpointedOffsets { log_start_offset: Offset(0), recovery_point: Offset(0) };
     let (log, _) = Log::open_in(&files, path, partition.key.topic_id, options, checkpointed, LastShutdown::Unclean, 0)
         .expect("the log opens");
-    assert_eq!((log.log_end_offset(), log.corrupt_ranges().len()), (6, 0));
+    assert_eq!((log.log_end_offset(), log.corrupt_ranges().len()), (Offset(6), 0));
 }
 
 /// After an unclean election, the leader still has the values that the truncated records had replaced on the follower.
@@ -558,14 +604,20 @@ fn follower_that_truncates_compacted_records_replicates_again() {
         let fixture = Fixture::new("async");
         let partition = &fixture.partition;
         (0..3).for_each(|sequence| drop(fixture.append(sequence)));
-        partition.checkpoints.set_first_dirty_offset("t", 0, first_dirty_offset);
-        partition.apply_metadata(1, &led_by(2, 1), 0);
+        partition.checkpoints.set_first_dirty_offset("t", PartitionId(0), Offset(first_dirty_offset));
+        partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
         let position = partition.next_fetch().expect("the follower can fetch");
-        let result = FetchReply::Diverges(EpochEnd { epoch: 0, end_offset: 2 });
+        let result = FetchReply::Diverges(EpochEnd { epoch: LeaderEpoch(0), end_offset: Offset(2) });
         // The metadata does not confirm this log start offset, so the log must not restart there.
-        let offsets = LeaderOffsets { log_start: 1, high_watermark: 2 };
-        let response =
-            LeaderResponse { result, records: &[], offsets, log_end: -1, is_complete: false, clean_offset: None };
+        let offsets = LeaderOffsets { log_start: Offset(1), high_watermark: Offset(2) };
+        let response = LeaderResponse {
+            result,
+            records: &[],
+            offsets,
+            log_end: Offset::UNKNOWN,
+            is_complete: false,
+            clean_offset: None,
+        };
         assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::ResetSession);
         assert_eq!(partition.offsets().log_end, expected_end);
     }
@@ -577,11 +629,14 @@ fn removal_bound_does_not_cover_later_leader_epochs() {
     let fixture = Fixture::new("async");
     let partition = &fixture.partition;
     (0..2).for_each(|sequence| drop(fixture.append(sequence)));
-    partition.checkpoints.set_first_dirty_offset("t", 0, 1);
-    partition.apply_metadata(1, &led_by(1, 1), 0);
+    partition.checkpoints.set_first_dirty_offset("t", PartitionId(0), Offset(1));
+    partition.apply_metadata(BrokerId(1), &led_by(1, 1), 0);
     fixture.append(2);
-    partition.set_removal_bound(Some(RemovalBound { leader_epoch: 0, offset: 100 }));
-    assert_eq!([0, 1, 2].map(|offset| partition.clean_offset_for(offset)), [Some(1), Some(1), None]);
+    partition.set_removal_bound(Some(RemovalBound { leader_epoch: LeaderEpoch(0), offset: Offset(100) }));
+    assert_eq!(
+        [0, 1, 2].map(|offset| partition.clean_offset_for(Offset(offset))),
+        [Some(Offset(1)), Some(Offset(1)), None]
+    );
 }
 
 /// The follower may become the leader without ever receiving the deleted records. It must then assign offsets above
@@ -592,10 +647,13 @@ fn follower_behind_deleted_records_restarts_at_new_log_start() {
     let partition = &fixture.partition;
     fixture.append(0);
     fixture.syncs.run_one();
-    partition.apply_metadata(1, &led_by(2, 1), 0);
-    partition.advance_log_start(5, 0);
-    partition.apply_metadata(1, &led_by(1, 2), 0);
-    assert_eq!(partition.offsets(), Offsets { high_watermark: 5, log_start: 5, log_end: 5, leader_epoch: 2 });
+    partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
+    partition.advance_log_start(Offset(5), 0);
+    partition.apply_metadata(BrokerId(1), &led_by(1, 2), 0);
+    assert_eq!(
+        partition.offsets(),
+        Offsets { high_watermark: Offset(5), log_start: Offset(5), log_end: Offset(5), leader_epoch: LeaderEpoch(2) }
+    );
     assert_eq!(fixture.append(1).base_offset, 5);
 }
 
@@ -609,19 +667,19 @@ fn missing_segment_in_compacted_range_is_not_repaired() {
     for sequence in 0..3 {
         fixture.append(sequence);
     }
-    let lost = partition.reader.read(1, 1, true, 3).expect("the batch is readable");
+    let lost = partition.reader.read(Offset(1), 1, true, Offset(3)).expect("the batch is readable");
     let path = Path::new(DIR).join("t-0");
     partition.state.lock().log.close().expect("the log closes");
     fixture.disk.remove_file(&path.join("00000000000000000001.log")).expect("the batch has its own segment file");
     let files = FileCache::new(Arc::new(fixture.disk.clone()), BlockPool::default());
-    let checkpointed = CheckpointedOffsets { log_start_offset: 0, recovery_point: 3 };
+    let checkpointed = CheckpointedOffsets { log_start_offset: Offset(0), recovery_point: Offset(3) };
     let (log, recovery) =
         Log::open_in(&files, path, partition.key.topic_id, options, checkpointed, LastShutdown::Clean, 0)
             .expect("the log opens without the segment");
     partition.state.lock().log = log;
     let [range] = recovery.corrupt_ranges[..] else { panic!("{:?}", recovery.corrupt_ranges) };
-    partition.checkpoints.set_first_dirty_offset("t", 0, 3);
+    partition.checkpoints.set_first_dirty_offset("t", PartitionId(0), Offset(3));
     assert_eq!(partition.repair(&range, &lost, 0), Some(false));
-    partition.checkpoints.set_first_dirty_offset("t", 0, 1);
+    partition.checkpoints.set_first_dirty_offset("t", PartitionId(0), Offset(1));
     assert_eq!(partition.repair(&range, &lost, 0), Some(true), "a segment after the compacted range must be repaired");
 }

@@ -116,7 +116,7 @@ impl ReplicaFetchers {
             by_leader.insert(leader, sender);
             let Some(followed) = followed else { continue };
             let fetcher = Fetcher { context: self.context.clone(), leader, followed };
-            self.context.env.tasks.spawn_on(leader as usize, Box::pin(fetcher.run()));
+            self.context.env.tasks.spawn_on(leader.0 as usize, Box::pin(fetcher.run()));
         }
     }
 
@@ -151,13 +151,13 @@ impl Fetcher {
                 Ok(response) => {
                     fetch_timeout = INITIAL_FETCH_TIMEOUT;
                     if std::mem::take(&mut is_disconnected) {
-                        info!(leader = self.leader, "resumed fetching from the leader");
+                        info!(leader = %self.leader, "resumed fetching from the leader");
                     }
                     session = self.process_response(session, response).await;
                 }
                 Err(error) => {
                     if !std::mem::replace(&mut is_disconnected, true) {
-                        warn!(leader = self.leader, %error, "cannot fetch from the leader; retrying");
+                        warn!(leader = %self.leader, %error, "cannot fetch from the leader; retrying");
                     }
                     if error.kind() == io::ErrorKind::TimedOut {
                         fetch_timeout = MAX_FETCH_TIMEOUT.min(2 * fetch_timeout);
@@ -229,7 +229,7 @@ impl Fetcher {
             Some(session) => session,
             None => {
                 warn!(
-                    leader = self.leader,
+                    leader = %self.leader,
                     topics = topic_count,
                     "the task that appends fetched records panicked or was shut down; resetting the fetch session"
                 );

@@ -12,7 +12,7 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState};
 use chronik_protocol::messages::fetch_response::PartitionData;
 use chronik_protocol::messages::{BrokerId as WireBrokerId, FetchRequest, FetchResponse};
-use chronik_protocol::types::{BrokerId, Offset, PartitionKey, TopicId};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, PartitionKey, TopicId};
 use chronik_replication::{EpochEnd, FetchPosition, FetchReply, LeaderOffsets};
 use tokio::time::Instant;
 
@@ -156,11 +156,11 @@ impl ReplicaFetchSession {
             };
             if state.sent_position.replace(position) != Some(position) {
                 let fetch_partition = FetchPartition::default()
-                    .with_partition(key.index)
-                    .with_current_leader_epoch(position.leader_epoch)
-                    .with_fetch_offset(position.offset)
-                    .with_last_fetched_epoch(position.last_fetched_epoch)
-                    .with_log_start_offset(position.log_start)
+                    .with_partition(key.index.0)
+                    .with_current_leader_epoch(position.leader_epoch.0)
+                    .with_fetch_offset(position.offset.0)
+                    .with_last_fetched_epoch(position.last_fetched_epoch.0)
+                    .with_log_start_offset(position.log_start.0)
                     .with_partition_max_bytes(config.replica_fetch_max_bytes);
                 topics.entry(key.topic_id).or_default().push(fetch_partition);
                 self.forgotten.remove(&key);
@@ -173,7 +173,7 @@ impl ReplicaFetchSession {
         self.due = backing_off;
         let mut forgotten = BTreeMap::<TopicId, Vec<i32>>::new();
         for key in std::mem::take(&mut self.forgotten) {
-            forgotten.entry(key.topic_id).or_default().push(key.index);
+            forgotten.entry(key.topic_id).or_default().push(key.index.0);
         }
         let topics = topics
             .into_iter()
@@ -209,11 +209,11 @@ impl ReplicaFetchSession {
         let (mut appended, mut needs_reset) = (Vec::new(), false);
         for topic in response.responses {
             for data in topic.partitions {
-                let key = PartitionKey { topic_id: topic.topic_id, index: data.partition_index };
+                let key = PartitionKey { topic_id: topic.topic_id, index: PartitionId(data.partition_index) };
                 let Some(state) = self.partitions.get_mut(&key) else { continue };
                 let Some((log, sent_position)) = state.log.clone().zip(state.sent_position) else { continue };
                 if data.error_code == 0 {
-                    state.high_watermark = data.high_watermark;
+                    state.high_watermark = Offset(data.high_watermark);
                 }
                 match log.apply_leader_response(
                     &sent_position,
@@ -254,9 +254,10 @@ fn to_leader_response(data: &PartitionData, is_complete: bool) -> LeaderResponse
     let records = data.records.as_deref().unwrap_or_default();
     let diverging = &data.diverging_epoch;
     let result = match ErrorCode::from_code(data.error_code) {
-        Some(ErrorCode::None) if diverging.end_offset >= 0 => {
-            FetchReply::Diverges(EpochEnd { epoch: diverging.epoch, end_offset: diverging.end_offset })
-        }
+        Some(ErrorCode::None) if diverging.end_offset >= 0 => FetchReply::Diverges(EpochEnd {
+            epoch: LeaderEpoch(diverging.epoch),
+            end_offset: Offset(diverging.end_offset),
+        }),
         Some(ErrorCode::None) => {
             FetchReply::Records { first: batch_headers(records).next().map(|first| first.base_offset) }
         }
@@ -267,14 +268,22 @@ fn to_leader_response(data: &PartitionData, is_complete: bool) -> LeaderResponse
         records,
         is_complete,
         clean_offset: clean_offset::read(data),
-        offsets: LeaderOffsets { log_start: data.log_start_offset, high_watermark: data.high_watermark },
-        log_end: if data.error_code == ErrorCode::OffsetOutOfRange.code() { data.last_stable_offset } else { -1 },
+        offsets: LeaderOffsets {
+            log_start: Offset(data.log_start_offset),
+            high_watermark: Offset(data.high_watermark),
+        },
+        log_end: if data.error_code == ErrorCode::OffsetOutOfRange.code() {
+            Offset(data.last_stable_offset)
+        } else {
+            Offset::UNKNOWN
+        },
     }
 }
 
 #[cfg(test)]
 mod tests {
     use chronik_metadata::request::{CreateTopics, NewTopic, TopicDefaults};
+    use chronik_protocol::types::{LeaderEpoch, PartitionId};
 
     use super::*;
     use crate::testing::TestBroker;
@@ -294,16 +303,16 @@ mod tests {
             let log = api
                 .data
                 .partitions
-                .get_leader(image.topic("t").expect("the topic exists"), 0)
+                .get_leader(image.topic("t").expect("the topic exists"), PartitionId(0))
                 .expect("this broker leads the partition");
             let assignment =
                 |epoch| BTreeMap::from([(log.key, FollowerAssignment { epoch, in_sync: true, is_complete: true })]);
             let mut session = ReplicaFetchSession::default();
-            session.set_assignment(&assignment(0));
+            session.set_assignment(&assignment(LeaderEpoch(0)));
             session.open_logs(|_| Some(log.clone()));
             assert!(!session.has_unopened_logs());
             log.delete();
-            session.set_assignment(&assignment(2));
+            session.set_assignment(&assignment(LeaderEpoch(2)));
             assert!(session.has_unopened_logs(), "the deleted log must be dropped and reopened");
         });
         running.stop();

@@ -152,6 +152,7 @@ impl Formatter {
 mod tests {
     use bytes::Bytes;
     use chronik_protocol::records::{Record, RecordHeader};
+    use chronik_protocol::types::Offset;
 
     use super::*;
     use crate::kafka::parse_property;
@@ -164,7 +165,7 @@ mod tests {
             value: Some(Bytes::from_static(value.as_bytes())),
         };
         let record = Record {
-            offset: 5,
+            offset: Offset(5),
             timestamp: 1_795_737_717_704,
             attributes: 0,
             key: Some(Bytes::from_static(b"k1")),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_client::{Client, GroupDescription, MemberDescription, PartitionId};
+use chronik_client::{Client, GroupDescription, MemberDescription, TopicPartition};
 
 use super::Args;
 use crate::error::CliError;
@@ -103,7 +103,7 @@ fn member_lines(group: &GroupDescription, verbose: bool) -> Vec<String> {
 }
 
 /// Formats an assignment as `t:0,1;u:0`, or as `-` if it is empty.
-fn format_assignment(partitions: &[PartitionId]) -> String {
+fn format_assignment(partitions: &[TopicPartition]) -> String {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for (topic, partition) in partitions {
         topics.entry(topic).or_default().push(*partition);

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 
 use chronik_metadata::Image;
+use chronik_protocol::types::LeaderEpoch;
 use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
@@ -84,7 +85,7 @@ impl FetchContext<'_> {
     /// Returns the number of bytes by which one partition has grown, or `u64::MAX` if it has to be reread immediately.
     async fn growth(&self, position: u64, target: &mut Target) -> u64 {
         let Ok(partition) = self.find_and_watch(position, target).await else { return u64::MAX };
-        if partition.check_epoch(target.request.current_leader_epoch.max(NO_EPOCH)).is_err() {
+        if partition.check_epoch(LeaderEpoch(target.request.current_leader_epoch).max(NO_EPOCH)).is_err() {
             return u64::MAX;
         }
         let progress = self.params.progress(&partition);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use chronik_protocol::Uuid;
 use chronik_protocol::messages::TopicName as WireTopicName;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchRequest};
-use chronik_protocol::types::MAX_TOPIC_NAME;
+use chronik_protocol::types::{MAX_TOPIC_NAME, Offset, PartitionId};
 
 use super::{MAX_PARTITIONS, Reservation};
 use crate::handlers::wire_name;
@@ -17,20 +17,21 @@ use crate::partitions::{Waiter, Watch};
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct TargetKey {
     pub(crate) topic_id: Uuid,
-    pub(crate) index: i32,
+    pub(crate) index: PartitionId,
     pub(crate) topic: WireTopicName,
 }
 
 /// The offsets of a partition that were last sent to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LastSentOffsets {
-    pub(crate) high_watermark: i64,
-    pub(crate) log_start: i64,
+    pub(crate) high_watermark: Offset,
+    pub(crate) log_start: Offset,
 }
 
 /// Placeholder for a partition's last sent offsets, used before the first response and after an error. It differs from
 /// any real offsets, so the partition is always included in the next response.
-pub(crate) const NO_OFFSETS_SENT: LastSentOffsets = LastSentOffsets { high_watermark: -1, log_start: -1 };
+pub(crate) const NO_OFFSETS_SENT: LastSentOffsets =
+    LastSentOffsets { high_watermark: Offset::UNKNOWN, log_start: Offset::UNKNOWN };
 
 /// The fetch state of one partition.
 pub(crate) struct Target {
@@ -49,6 +50,12 @@ pub(crate) struct Target {
     /// Whether a request has listed this partition since it was last read. Only then does the leader update a
     /// follower's fetch position.
     pub(crate) is_in_request: bool,
+}
+
+impl Target {
+    pub(crate) fn fetch_offset(&self) -> Offset {
+        Offset(self.request.fetch_offset)
+    }
 }
 
 /// The partitions of a fetch, ordered by an increasing position number. In a session, a partition that returns records
@@ -178,7 +185,7 @@ impl Targets {
 
     fn forget_all(&mut self, request: &FetchRequest) {
         for topic in &request.forgotten_topics_data {
-            for &index in &topic.partitions {
+            for index in topic.partitions.iter().copied().map(PartitionId) {
                 let key = TargetKey { topic_id: topic.topic_id, topic: topic.topic.clone(), index };
                 if let Some(&position) = self.positions.get(&key) {
                     self.remove(position);
@@ -207,7 +214,11 @@ fn requested_targets(request: &FetchRequest) -> impl Iterator<Item = Target> {
             (WireTopicName::default(), topic.topic.clone())
         };
         topic.partitions.iter().map(move |partition| Target {
-            key: TargetKey { topic_id: topic.topic_id, topic: key_name.clone(), index: partition.partition },
+            key: TargetKey {
+                topic_id: topic.topic_id,
+                topic: key_name.clone(),
+                index: PartitionId(partition.partition),
+            },
             name: name.clone(),
             request: partition.clone().with_unknown_tagged_fields(BTreeMap::new()),
             last_sent: NO_OFFSETS_SENT,

@@ -2,7 +2,7 @@
 
 use chronik_protocol::Uuid;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
-use chronik_protocol::types::MAX_TOPIC_NAME;
+use chronik_protocol::types::{MAX_TOPIC_NAME, Offset};
 
 use super::*;
 use crate::handlers::wire_name;
@@ -37,11 +37,11 @@ fn pending(targets: &Targets) -> Vec<&Target> {
 }
 
 fn indexes(kind: &mut FetchKind) -> Vec<i32> {
-    pending(kind.targets()).iter().map(|target| target.key.index).collect()
+    pending(kind.targets()).iter().map(|target| target.key.index.0).collect()
 }
 
 fn sent_offsets(high_watermark: i64) -> LastSentOffsets {
-    LastSentOffsets { high_watermark, log_start: 0 }
+    LastSentOffsets { high_watermark: Offset(high_watermark), log_start: Offset(0) }
 }
 
 fn create_at(sessions: &FetchSessions, partitions: &[i32], now_ms: u64) -> i32 {
@@ -78,7 +78,7 @@ fn duplicate_partition_keeps_position_and_uses_last_offset() {
         request
     };
     let targets = Targets::from_request(&offsets(&[1, 2, 3, 4, 5, 6]));
-    assert!(pending(&targets).iter().map(|t| (t.key.index, t.request.fetch_offset)).eq([(7, 6), (8, 5)]));
+    assert!(pending(&targets).iter().map(|t| (t.key.index.0, t.request.fetch_offset)).eq([(7, 6), (8, 5)]));
 }
 
 #[test]

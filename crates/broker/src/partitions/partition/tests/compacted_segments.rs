@@ -1,5 +1,6 @@
 //! Tests that compaction flushes the sizes of its segments, so that recovery notices if one is truncated.
 
+use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId};
 use chronik_storage::compaction::CompactionOptions;
 
 use super::*;
@@ -38,13 +39,13 @@ fn ranges_after_compaction(fixture: &Fixture, should_continue: &dyn Fn() -> bool
         min_compaction_lag_ms: 0,
         max_compaction_lag_ms: i64::MAX,
         delete_retention_ms: 0,
-        removal_offset: 0,
+        removal_offset: Offset(0),
         checks_tombstones: false,
         dedupe_buffer_bytes: 1 << 16,
         min_free_bytes: 0,
         hash_key: [0; 16],
     };
-    fixture.partition.compact(0, Some(RemovalBound::default()), options, 0, should_continue);
+    fixture.partition.compact(LeaderEpoch(0), Some(RemovalBound::default()), options, 0, should_continue);
 
     let (disk, path) = (fixture.disk.image(CrashMode::KeepNone, 1), Path::new(DIR).join("t-0"));
     let truncate = |bytes: &mut Vec<u8>| {
@@ -53,9 +54,9 @@ fn ranges_after_compaction(fixture: &Fixture, should_continue: &dyn Fn() -> bool
     };
     disk.corrupt(&path.join("00000000000000000000.log"), truncate).expect("the file exists");
     let files = FileCache::new(Arc::new(disk), BlockPool::default());
-    let replica = Some(ReplicaOptions { log_start_offset: 0, is_compacted: true });
+    let replica = Some(ReplicaOptions { log_start_offset: Offset(0), is_compacted: true });
     let (topic_id, options) = (fixture.partition.key.topic_id, LogOptions { replica, ..LogOptions::default() });
-    let checkpointed = CheckpointedOffsets { log_start_offset: 0, recovery_point: 7 };
+    let checkpointed = CheckpointedOffsets { log_start_offset: Offset(0), recovery_point: Offset(7) };
     let (_, recovery) =
         Log::open_in(&files, path, topic_id, options, checkpointed, LastShutdown::Unclean, 0).expect("the log opens");
     recovery.corrupt_ranges.iter().map(|range| (range.from_offset, range.to_offset)).collect()
@@ -63,7 +64,7 @@ fn ranges_after_compaction(fixture: &Fixture, should_continue: &dyn Fn() -> bool
 
 #[test]
 fn truncated_segment_is_noticed_after_compaction() {
-    assert_eq!(ranges_after_compaction(&dirty_log(), &|| true), [(2, 3)]);
+    assert_eq!(ranges_after_compaction(&dirty_log(), &|| true), [(Offset(2), Offset(3))]);
 }
 
 #[test]
@@ -71,13 +72,20 @@ fn truncated_segment_is_noticed_if_an_fsync_was_queued_before_compaction() {
     let fixture = dirty_log();
     append_key(&fixture, b'g');
     assert!(!fixture.syncs.is_idle());
-    assert_eq!(ranges_after_compaction(&fixture, &|| true), [(2, 3)]);
+    assert_eq!(ranges_after_compaction(&fixture, &|| true), [(Offset(2), Offset(3))]);
 }
 
 #[test]
 fn truncated_segment_is_noticed_if_compaction_ended_early() {
     let fixture = dirty_log();
     let size_before = fixture.partition.size_bytes();
-    assert_eq!(ranges_after_compaction(&fixture, &|| fixture.partition.size_bytes() == size_before), [(2, 3)]);
-    assert_eq!(fixture.partition.checkpoints.first_dirty_offset("t", 0), 0, "the compaction should not complete");
+    assert_eq!(
+        ranges_after_compaction(&fixture, &|| fixture.partition.size_bytes() == size_before),
+        [(Offset(2), Offset(3))]
+    );
+    assert_eq!(
+        fixture.partition.checkpoints.first_dirty_offset("t", PartitionId(0)),
+        0,
+        "the compaction should not complete"
+    );
 }

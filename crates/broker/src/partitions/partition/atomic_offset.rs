@@ -1,0 +1,32 @@
+//! An offset that a partition publishes to readers that do not take its state lock.
+
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use chronik_protocol::types::Offset;
+
+/// An [`AtomicI64`] that holds an [`Offset`].
+pub(super) struct AtomicOffset(AtomicI64);
+
+impl AtomicOffset {
+    pub(super) fn new(offset: Offset) -> Self {
+        Self(AtomicI64::new(offset.0))
+    }
+
+    #[inline]
+    pub(super) fn load(&self, order: Ordering) -> Offset {
+        Offset(self.0.load(order))
+    }
+
+    #[inline]
+    pub(super) fn store(&self, offset: Offset, order: Ordering) {
+        self.0.store(offset.0, order);
+    }
+
+    pub(super) fn swap(&self, offset: Offset, order: Ordering) -> Offset {
+        Offset(self.0.swap(offset.0, order))
+    }
+
+    pub(super) fn fetch_max(&self, offset: Offset, order: Ordering) -> Offset {
+        Offset(self.0.fetch_max(offset.0, order))
+    }
+}
