@@ -17,6 +17,8 @@ use crate::authorization::Access;
 
 /// The first Metadata version with the `allow_auto_topic_creation` field.
 const FIRST_WITH_AUTO_CREATE_FLAG: i16 = 4;
+/// The first Metadata version in whose response a topic name can be null. The request allows it from version 10.
+const FIRST_WITH_NULL_NAME: i16 = 12;
 
 /// Removes unauthorized topics from a Metadata request and returns their error responses. A topic is unauthorized if
 /// the principal may not describe it, or if the request would auto-create it without `Create` permission. Without
@@ -36,7 +38,8 @@ pub(super) fn take_denied_topics(access: &Access, request: &mut MetadataRequest)
         None => access.topic_name(topic.topic_id).is_none_or(|name| access.authorize_topic(Operation::Describe, &name)),
     });
     let to_response = |topic: chronik_protocol::messages::metadata_request::MetadataRequestTopic| {
-        let response = MetadataResponseTopic::default().with_error_code(TOPIC_DENIED).with_name(topic.name);
+        let name = topic.name.or_else(|| (access.version < FIRST_WITH_NULL_NAME).then(Default::default));
+        let response = MetadataResponseTopic::default().with_error_code(TOPIC_DENIED).with_name(name);
         response.with_topic_id(topic.topic_id).with_topic_authorized_operations(i32::MIN)
     };
     denied.into_iter().map(to_response).collect()

@@ -641,6 +641,24 @@ fn metadata_v0_for_unauthorized_topic_lists_no_other_topics() {
 }
 
 #[test]
+fn metadata_for_unauthorized_topic_id_has_a_null_name_only_from_v12() {
+    let broker = broker();
+    let mut admin = User::authenticate(&broker, "admin");
+    admin.create(&["hidden".to_owned()]);
+    let request = |name, id| {
+        let entry = metadata_request::MetadataRequestTopic::default().with_name(name).with_topic_id(id);
+        MetadataRequest::default().with_topics(Some(vec![entry]))
+    };
+    let by_name = request(Some(topic("hidden")), Uuid::nil());
+    let id = admin.call_until(12, by_name, |response| response.topics[0].error_code == NONE).topics[0].topic_id;
+    let mut user = User::authenticate(&broker, "guest");
+    for (version, name) in [(10, Some(topic(""))), (12, None)] {
+        let denied = &user.call(version, request(None, id)).expect("request should get a response").topics[0];
+        assert_eq!((&denied.name, denied.error_code), (&name, TOPIC_AUTHORIZATION_FAILED));
+    }
+}
+
+#[test]
 fn user_quota_applies_only_to_that_user() {
     let broker = broker();
     let mut admin = User::authenticate(&broker, "admin");
