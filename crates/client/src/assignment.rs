@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use chronik_protocol::messages::consumer_protocol_assignment::TopicPartition;
 use chronik_protocol::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
-use chronik_protocol::{Decodable, Encodable};
+use chronik_protocol::{Decodable, Encodable, Writer};
 
 use crate::fetch::PartitionId;
 use crate::metadata::{str_bytes, topic_name};
@@ -22,10 +22,10 @@ pub(crate) fn encode_subscription(topics: &[String]) -> Bytes {
 
 /// Encodes a consumer protocol message, prefixed with its 2-byte version.
 fn encode_with_version<M: Encodable>(message: &M) -> Bytes {
-    let mut bytes = BytesMut::new();
-    bytes.put_i16(VERSION);
+    let mut bytes = Writer::default();
+    bytes.put_slice(&VERSION.to_be_bytes());
     match message.encode(&mut bytes, VERSION) {
-        Ok(()) => bytes.freeze(),
+        Ok(()) => bytes.into_bytes(),
         // Encoding fails only for a topic name longer than 32 KiB, which is invalid anyway. The function then returns
         // empty bytes and leaves it to the broker to reject the request.
         Err(_) => Bytes::new(),

@@ -379,7 +379,7 @@ fn decode_batches(
         }
         let batch = bytes.split_to(size);
         while aborted.last().is_some_and(|a| a.first_offset <= header.last_offset()) {
-            aborted_producers.extend(aborted.pop().map(|a| a.producer_id.0));
+            aborted_producers.extend(aborted.pop().map(|a| a.producer_id));
         }
         if header.is_control() {
             aborted_producers.retain(|producer| *producer != header.producer_id);
@@ -406,7 +406,6 @@ fn decode_batches(
 #[cfg(test)]
 mod tests {
     use chronik_protocol::builder::BatchBuilder;
-    use chronik_protocol::messages::ProducerId;
 
     use super::*;
 
@@ -430,7 +429,7 @@ mod tests {
 
     fn offsets(bytes: &[Bytes], position: &mut i64, aborted: &[(i64, i64)]) -> Vec<i64> {
         let aborted = aborted.iter().map(|(producer, first)| {
-            AbortedTransaction::default().with_producer_id(ProducerId(*producer)).with_first_offset(*first)
+            AbortedTransaction::default().with_producer_id(*producer).with_first_offset(*first)
         });
         let fetched_records =
             decode_batches(bytes.concat().into(), position, aborted.collect(), 1).expect("the batches should decode");

@@ -161,7 +161,7 @@ impl Producer {
             let response = client.any_broker().await?.call(&request).await?;
             match check_error(response.error_code, None) {
                 Ok(()) => {
-                    self.id_and_epoch = Some((response.producer_id.0, response.producer_epoch));
+                    self.id_and_epoch = Some((response.producer_id, response.producer_epoch));
                     return Ok(());
                 }
                 // A broker that has just started may not have been allocated a block of producer IDs yet.

@@ -2,9 +2,9 @@
 //! `docs/reference/apis.md` are all derived from it. The broker does not compile unless `broker/src/api` dispatches
 //! every row to a handler.
 
-use kafka_protocol::protocol::{Decodable, HeaderVersion};
+use bytes::Bytes;
 
-use crate::fields::FieldLimitedBuf;
+use crate::codec::{self, DecodeLimits, HeaderVersion};
 use crate::messages::*;
 
 /// The broker to which a client must send a request.
@@ -95,12 +95,13 @@ macro_rules! apis {
 
         impl RequestBody {
             /// Decodes the body of a request whose API key and version are supported. Any trailing bytes are left in
-            /// `fields`.
-            pub(crate) fn decode(key: i16, version: i16, fields: &mut FieldLimitedBuf) -> Result<Self, String> {
-                match key {
-                    $($key => $request::decode(fields, version).map(RequestBody::$name).map_err(|e| e.to_string()),)*
-                    _ => Err(format!("unsupported API key {key}")),
-                }
+            /// `body`.
+            pub(crate) fn decode(key: i16, version: i16, body: &mut Bytes, limits: DecodeLimits) -> Result<Self, String> {
+                let decoded = match key {
+                    $($key => codec::decode(body, version, limits).map(RequestBody::$name),)*
+                    _ => return Err(format!("unsupported API key {key}")),
+                };
+                decoded.map_err(|e| e.to_string())
             }
         }
 
@@ -174,28 +175,6 @@ apis! {
     ConsumerGroupDescribe = 69, 0..=1, Coordinator, Sequential, "DESCRIBE on the group", ConsumerGroupDescribeRequest => ConsumerGroupDescribeResponse;
     ListConfigResources = 74, 0..=1, AnyBroker, Sequential, "DESCRIBE_CONFIGS on the cluster", ListConfigResourcesRequest => ListConfigResourcesResponse;
     DescribeTopicPartitions = 75, 0..=0, AnyBroker, Sequential, "DESCRIBE on the topic", DescribeTopicPartitionsRequest => DescribeTopicPartitionsResponse;
-}
-
-/// Returns whether requests of this API contain binary fields: records, group member metadata and assignments, or
-/// credentials.
-pub(crate) fn has_binary_fields(key: i16) -> bool {
-    const PRODUCE: i16 = 0;
-    const JOIN_GROUP: i16 = 11;
-    const SYNC_GROUP: i16 = 14;
-    const SASL_AUTHENTICATE: i16 = 36;
-    const RENEW_DELEGATION_TOKEN: i16 = 39;
-    const EXPIRE_DELEGATION_TOKEN: i16 = 40;
-    const ALTER_USER_SCRAM_CREDENTIALS: i16 = 51;
-    [
-        PRODUCE,
-        JOIN_GROUP,
-        SYNC_GROUP,
-        SASL_AUTHENTICATE,
-        RENEW_DELEGATION_TOKEN,
-        EXPIRE_DELEGATION_TOKEN,
-        ALTER_USER_SCRAM_CREDENTIALS,
-    ]
-    .contains(&key)
 }
 
 /// Returns the API with the given key, or `None` if it is not supported.

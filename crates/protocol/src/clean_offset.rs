@@ -4,34 +4,36 @@
 //! The field contains the leader's *clean offset*. The leader's log is compacted below that offset, and the leader
 //! removes no tombstone at or above it.
 
-use bytes::Bytes;
-
 use crate::messages::fetch_response::PartitionData;
 use crate::types::Offset;
 
-/// The tag of the private field: "CH" in ASCII, far above Kafka's tags.
-const TAG: i32 = 0x4348;
-
 /// Adds the leader's clean offset to a partition of a Fetch response.
 pub fn attach(data: &mut PartitionData, clean_offset: Offset) {
-    data.unknown_tagged_fields.insert(TAG, Bytes::copy_from_slice(&clean_offset.to_be_bytes()));
+    data.clean_offset = clean_offset;
 }
 
 /// Returns the leader's clean offset, or `None` if the leader has removed no tombstones that the follower lacks.
 pub fn read(data: &PartitionData) -> Option<Offset> {
-    data.unknown_tagged_fields.get(&TAG)?.first_chunk().copied().map(Offset::from_be_bytes)
+    (data.clean_offset >= 0).then_some(data.clean_offset)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::messages::FetchResponse;
+    use crate::messages::fetch_response::FetchableTopicResponse;
+    use crate::{Decodable, Encodable};
 
     #[test]
     fn tagged_field_has_pinned_bytes() {
         let mut data = PartitionData::default();
         assert_eq!(read(&data), None);
         attach(&mut data, 258);
-        assert_eq!(data.unknown_tagged_fields[&0x4348], Bytes::from_static(&[0, 0, 0, 0, 0, 0, 1, 2]));
-        assert_eq!(read(&data), Some(258));
+        let topic = FetchableTopicResponse::default().with_partitions(vec![data]);
+        let mut bytes = FetchResponse::default().with_responses(vec![topic]).to_bytes(18).unwrap();
+        // One field with the tag 0x4348 and 8 bytes, and then the ends of the topic and the response.
+        assert!(bytes.ends_with(&[1, 0xc8, 0x86, 1, 8, 0, 0, 0, 0, 0, 0, 1, 2, 0, 0]), "{bytes:?}");
+        let decoded = FetchResponse::decode(&mut bytes, 18).unwrap();
+        assert_eq!(read(&decoded.responses[0].partitions[0]), Some(258));
     }
 }

@@ -150,22 +150,50 @@ pub fn name_of(code: i16) -> String {
     if let Some(error) = ErrorCode::from_code(code) {
         return error.name().to_owned();
     }
-    match kafka_protocol::ResponseError::try_from_code(code) {
-        Some(kafka_protocol::ResponseError::Unknown(_)) | None => format!("ERROR_{code}"),
-        Some(error) => to_screaming_snake_case(&format!("{error:?}")),
-    }
+    let other = OTHER_NAMES.iter().find(|(other, _)| *other == code);
+    other.map_or_else(|| format!("ERROR_{code}"), |(_, name)| (*name).to_owned())
 }
 
-fn to_screaming_snake_case(camel: &str) -> String {
-    let mut name = String::with_capacity(camel.len() + 8);
-    for c in camel.chars() {
-        if c.is_ascii_uppercase() && !name.is_empty() {
-            name.push('_');
-        }
-        name.push(c.to_ascii_uppercase());
-    }
-    name
-}
+/// The codes of Kafka 4.3 that [`ErrorCode`] lacks. The command line can receive them from Apache Kafka.
+const OTHER_NAMES: &[(i16, &str)] = &[
+    (8, "BROKER_NOT_AVAILABLE"),
+    (9, "REPLICA_NOT_AVAILABLE"),
+    (11, "STALE_CONTROLLER_EPOCH"),
+    (28, "INVALID_COMMIT_OFFSET_SIZE"),
+    (46, "DUPLICATE_SEQUENCE_NUMBER"),
+    (49, "INVALID_PRODUCER_ID_MAPPING"),
+    (50, "INVALID_TRANSACTION_TIMEOUT"),
+    (51, "CONCURRENT_TRANSACTIONS"),
+    (52, "TRANSACTION_COORDINATOR_FENCED"),
+    (60, "REASSIGNMENT_IN_PROGRESS"),
+    (72, "LISTENER_NOT_FOUND"),
+    (88, "UNSTABLE_OFFSET_COMMIT"),
+    (90, "PRODUCER_FENCED"),
+    (94, "INCONSISTENT_VOTER_SET"),
+    (96, "FEATURE_UPDATE_FAILED"),
+    (97, "PRINCIPAL_DESERIALIZATION_FAILURE"),
+    (98, "SNAPSHOT_NOT_FOUND"),
+    (99, "POSITION_OUT_OF_RANGE"),
+    (105, "TRANSACTIONAL_ID_NOT_FOUND"),
+    (109, "OFFSET_MOVED_TO_TIERED_STORAGE"),
+    (116, "UNKNOWN_CONTROLLER_ID"),
+    (117, "UNKNOWN_SUBSCRIPTION_ID"),
+    (118, "TELEMETRY_TOO_LARGE"),
+    (119, "INVALID_REGISTRATION"),
+    (120, "TRANSACTION_ABORTABLE"),
+    (121, "INVALID_RECORD_STATE"),
+    (122, "SHARE_SESSION_NOT_FOUND"),
+    (123, "INVALID_SHARE_SESSION_EPOCH"),
+    (124, "FENCED_STATE_EPOCH"),
+    (125, "INVALID_VOTER_KEY"),
+    (126, "DUPLICATE_VOTER"),
+    (127, "VOTER_NOT_FOUND"),
+    (129, "REBOOTSTRAP_REQUIRED"),
+    (130, "STREAMS_INVALID_TOPOLOGY"),
+    (131, "STREAMS_INVALID_TOPOLOGY_EPOCH"),
+    (132, "STREAMS_TOPOLOGY_FENCED"),
+    (133, "SHARE_SESSION_LIMIT_REACHED"),
+];
 
 #[cfg(test)]
 mod tests {
@@ -175,6 +203,7 @@ mod tests {
     fn name_of_handles_known_and_unknown_codes() {
         assert_eq!(name_of(3), "UNKNOWN_TOPIC_OR_PARTITION");
         assert_eq!(name_of(29), "TOPIC_AUTHORIZATION_FAILED");
+        assert!((-1..=133).all(|code| !name_of(code).starts_with("ERROR_")));
         assert_eq!(name_of(31_000), "ERROR_31000");
     }
 }

@@ -6,14 +6,12 @@
 
 use std::sync::LazyLock;
 
-use bytes::{Buf, BufMut, Bytes};
-use kafka_protocol::messages::ResponseHeader;
-use kafka_protocol::protocol::buf::SegmentedBuf;
-use kafka_protocol::protocol::{Encodable, StrBytes};
+use bytes::{Buf, Bytes};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::api::{self, RequestBody};
-use crate::fields::{DecodeLimits, FieldLimitedBuf, MAX_FIELDS};
+pub use crate::codec::ResponseFrame;
+use crate::codec::{DecodeLimits, Encodable, StrBytes, Writer};
 
 /// The header of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,6 +78,11 @@ pub enum FrameError {
 /// The maximum number of tagged fields accepted in a request header.
 const MAX_HEADER_TAGS: u32 = 10_000;
 
+/// The limits of every request. A Fetch for 100,000 single-partition topics has about one million fields. The limit on
+/// fields keeps a decoded request within about 100 MB.
+const REQUEST_LIMITS: DecodeLimits =
+    DecodeLimits { fields: 1_200_000, string_bytes: crate::MAX_STRING_BYTES, lossy_bytes: 1 << 16 };
+
 /// Returns the API key of a request frame (without its length prefix), or `None` if the frame is too short.
 pub fn api_key(frame: &[u8]) -> Option<i16> {
     frame.first_chunk().map(|key| i16::from_be_bytes(*key))
@@ -92,7 +95,7 @@ pub fn api_key(frame: &[u8]) -> Option<i16> {
 /// Returns a [`FrameError`] if the API or version is unsupported, the header or body is malformed, or the request has
 /// too many fields.
 pub fn parse_request(frame: Bytes) -> Result<Frame, FrameError> {
-    parse(frame, DecodeLimits { fields: MAX_FIELDS, string_bytes: usize::MAX })
+    parse(frame, REQUEST_LIMITS)
 }
 
 /// The size in bytes above which [`parse_small_request`] accepts no frame of any API.
@@ -109,7 +112,8 @@ pub fn parse_small_request(frame: Bytes) -> Option<Frame> {
         PRODUCE | FETCH => (MAX_SMALL_REQUEST_BYTES, 32_768),
         _ => (256 << 10, 4_096),
     };
-    (frame.len() <= max_bytes).then(|| parse(frame, DecodeLimits { fields, string_bytes: STRING_BYTES }).ok())?
+    let limits = DecodeLimits { fields, string_bytes: STRING_BYTES, ..REQUEST_LIMITS };
+    (frame.len() <= max_bytes).then(|| parse(frame, limits).ok())?
 }
 
 /// Returns whether the header of a request frame (without its length prefix) has this client ID.
@@ -147,16 +151,8 @@ fn parse(mut frame: Bytes, limits: DecodeLimits) -> Result<Frame, FrameError> {
         return Err(unsupported);
     }
     let header = RequestHeader { api_key, api_version, correlation_id, client_id };
-    let mut fields = FieldLimitedBuf::new(frame, api::has_binary_fields(api_key), limits);
-    let body = RequestBody::decode(api_key, api_version, &mut fields).map_err(|reason| FrameError::MalformedBody {
-        name: row.name,
-        version: api_version,
-        reason: if fields.is_limit_reached() {
-            format!("request has more than {} fields", limits.fields)
-        } else {
-            reason
-        },
-    })?;
+    let body = RequestBody::decode(api_key, api_version, &mut frame, limits)
+        .map_err(|reason| FrameError::MalformedBody { name: row.name, version: api_version, reason })?;
     Ok(Frame::Request(Box::new((header, body))))
 }
 
@@ -217,10 +213,6 @@ fn unsigned_varint(frame: &mut Bytes) -> Result<u32, FrameError> {
     Err(FrameError::MalformedHeader("varint"))
 }
 
-/// An encoded response with its length prefix, ready for vectored writes. Large byte fields are shared rather than
-/// copied.
-pub type ResponseFrame = SegmentedBuf;
-
 /// The maximum length in bytes of a [`placeholder`], the buffer that stands in for file data in a zero-copy response.
 pub const MAX_PLACEHOLDER_BYTES: usize = 16 * 1024 * 1024;
 
@@ -231,8 +223,8 @@ static PLACEHOLDER_BYTES: LazyLock<&[u8]> = LazyLock::new(|| MutexGuard::leak(ZE
 static ZEROS: Mutex<[u8; MAX_PLACEHOLDER_BYTES]> = Mutex::new([0; MAX_PLACEHOLDER_BYTES]);
 
 /// Returns a placeholder for `len` bytes of a response, which the sender replaces with data from a file (zero-copy
-/// fetch). The sender recognizes it by its memory address, so it must be large enough that the encoder references it
-/// instead of copying it.
+/// fetch). The sender recognizes it by its memory address, which is possible because the encoder never copies
+/// a byte field.
 ///
 /// # Panics
 ///
@@ -249,10 +241,7 @@ pub fn is_placeholder(part: &[u8]) -> bool {
 /// Returns a length-prefixed frame without a response header. SASL tokens are sent this way after a version 0
 /// SaslHandshake.
 pub fn headerless(body: &[u8]) -> ResponseFrame {
-    let mut frame = ResponseFrame::new();
-    frame.put_u32(body.len() as u32);
-    frame.put_slice(body);
-    frame
+    ResponseFrame::from_slices(&[body])
 }
 
 /// The error returned when a response cannot be encoded in the requested version.
@@ -273,36 +262,20 @@ pub struct EncodeError {
 ///
 /// Returns an error if the API is not supported, the response cannot be represented in `version`, or the frame exceeds
 /// `i32::MAX` bytes.
-pub fn encode_response<R: Encodable>(
+pub fn encode_response(
     api_key: i16,
     version: i16,
     correlation_id: i32,
-    response: &R,
-) -> Result<ResponseFrame, EncodeError> {
-    frame_response(api_key, version, correlation_id, &|frame| {
-        response.encode(frame, version).map_err(|e| e.to_string())
-    })
-}
-
-/// The part of [`encode_response`] that is compiled once instead of for every response type.
-fn frame_response(
-    api_key: i16,
-    version: i16,
-    correlation_id: i32,
-    encode_body: &dyn Fn(&mut ResponseFrame) -> Result<(), String>,
+    response: &dyn Encodable,
 ) -> Result<ResponseFrame, EncodeError> {
     let error = |reason: String| EncodeError { api_key, version, reason };
     let header_version =
         api::response_header_version(api_key, version).ok_or_else(|| error("unsupported API key".into()))?;
-    let mut frame = ResponseFrame::new();
-    frame.put_i32(0);
-    let mut header = ResponseHeader::default();
-    header.correlation_id = correlation_id;
-    header.encode(&mut frame, header_version).map_err(|e| error(e.to_string()))?;
-    encode_body(&mut frame).map_err(error)?;
-    let len = frame.remaining() - 4;
-    let len =
-        i32::try_from(len).map_err(|_| error(format!("response of {len} bytes exceeds the 2 GiB frame limit")))?;
-    frame.patch_i32(0, len).map_err(|e| error(e.to_string()))?;
-    Ok(frame)
+    let mut frame = Writer::for_frame();
+    frame.put_slice(&correlation_id.to_be_bytes());
+    if header_version >= 1 {
+        frame.start_tagged_fields();
+    }
+    response.encode(&mut frame, version).and_then(|()| frame.end_frame()).map_err(|e| error(e.to_string()))?;
+    Ok(frame.into())
 }

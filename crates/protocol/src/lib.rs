@@ -2,10 +2,10 @@
 //! codes.
 //!
 //! This crate does no I/O, keeps no broker state and makes no policy decisions. Request decoding and batch validation
-//! limit their memory usage, so they are safe for untrusted input. Other crates use the generated `kafka-protocol`
-//! message types only through [`messages`].
+//! limit their memory usage, so they are safe for untrusted input.
 //!
 //! - [`api`] lists the supported APIs and their versions.
+//! - [`messages`] has the generated types of requests, responses and record formats.
 //! - [`frame`] is the broker's side of a connection, and [`request`] is the client's side.
 //! - [`batch::BatchHeader`], [`builder::BatchBuilder`] and [`records`] read and write record batches, and [`validate`]
 //!   checks produced batches.
@@ -35,10 +35,10 @@ pub mod api;
 pub mod batch;
 pub mod builder;
 pub mod clean_offset;
+mod codec;
 pub mod compression;
 pub mod error;
 pub mod fault_injection;
-mod fields;
 pub mod frame;
 pub mod id;
 pub mod messages;
@@ -50,9 +50,7 @@ pub mod rng;
 pub mod types;
 pub mod validate;
 
-pub use kafka_protocol::error::ProtoError;
-pub use kafka_protocol::protocol::buf::ByteBufMut;
-pub use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+pub use codec::{Decodable, Encodable, ProtoError, RawBytes, StrBytes, Writer};
 pub use uuid::Uuid;
 
 /// The maximum length in bytes of a string in a request or a response.

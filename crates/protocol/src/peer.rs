@@ -189,11 +189,7 @@ pub fn take_polled(response: &mut Bytes) -> Option<(PeerRequestType, Bytes)> {
 
 /// Encodes a response as a frame with its length prefix.
 pub fn response(correlation_id: i32, body: &[u8]) -> ResponseFrame {
-    let mut frame = ResponseFrame::new();
-    frame.put_u32(4 + body.len() as u32);
-    frame.put_i32(correlation_id);
-    frame.put_slice(body);
-    frame
+    ResponseFrame::from_slices(&[&correlation_id.to_be_bytes(), body])
 }
 
 /// Removes the next complete response from `received`, and returns its correlation ID and body. Returns `None` if more

@@ -1,15 +1,11 @@
 //! A Chronik extension to the DescribeQuorum response that reports each node's applied metadata offset and metadata
 //! image hash. It is sent in a private tagged field, which Kafka's tools ignore.
 
-use std::collections::BTreeMap;
-
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
+use crate::RawBytes;
 use crate::messages::describe_quorum_response::ReplicaState;
 use crate::types::Offset;
-
-/// The tag of the private field: "CH" in ASCII, far above Kafka's tags.
-const TAG: i32 = 0x4348;
 
 /// A node's progress in applying the metadata log, and the hash of one of its recent metadata images.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,13 +28,13 @@ impl ReplicaImage {
             field.put_u64(high);
             field.put_u64(low);
         }
-        state.with_unknown_tagged_fields(BTreeMap::from([(TAG, field.freeze())]))
+        state.with_replica_image(RawBytes(field.freeze()))
     }
 
     /// Decodes a node's applied metadata offset and metadata hash from the Chronik-specific tagged field of `state`.
     /// Returns `None` if the field is absent, as in a response from Apache Kafka.
     pub fn from_state(state: &ReplicaState) -> Option<Self> {
-        let mut field: Bytes = state.unknown_tagged_fields.get(&TAG)?.clone();
+        let mut field: Bytes = state.replica_image.0.clone();
         let applied = field.try_get_i64().ok()?;
         let image = (field.len() >= 24).then(|| (field.get_i64(), [field.get_u64(), field.get_u64()]));
         Some(ReplicaImage { applied, image })
@@ -48,6 +44,21 @@ impl ReplicaImage {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::messages::DescribeQuorumResponse;
+    use crate::messages::describe_quorum_response::{PartitionData, TopicData};
+    use crate::{Decodable, Encodable};
+
+    #[test]
+    fn tagged_field_has_pinned_bytes() {
+        let state = ReplicaImage { applied: 258, image: None }.attach_to(ReplicaState::default());
+        let partition = PartitionData::default().with_observers(vec![state]);
+        let topic = TopicData::default().with_partitions(vec![partition]);
+        let response = DescribeQuorumResponse::default().with_topics(vec![topic]);
+        let mut bytes = response.to_bytes(1).unwrap();
+        // One field with the tag 0x4348 and 8 bytes, and then the ends of the partition, the topic and the response.
+        assert!(bytes.ends_with(&[1, 0xc8, 0x86, 1, 8, 0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0]), "{bytes:?}");
+        assert_eq!(DescribeQuorumResponse::decode(&mut bytes, 1), Ok(response));
+    }
 
     #[test]
     fn tagged_field_round_trips() {

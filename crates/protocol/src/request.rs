@@ -1,15 +1,14 @@
 //! The client's side of the wire protocol: encodes requests and decodes responses.
 
-use bytes::{BufMut, Bytes, BytesMut};
-use kafka_protocol::messages::{RequestHeader, ResponseHeader};
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
+use bytes::Bytes;
 
-pub use kafka_protocol::protocol::{Message, Request};
+use crate::codec::{Decodable, DecodeLimits, Field, Format, HeaderVersion, ProtoError, Reader, StrBytes, Writer};
+pub use crate::codec::{Message, Request, VersionRange};
 
 /// An error from encoding a request or decoding a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct WireError(String);
+#[error(transparent)]
+pub struct WireError(#[from] ProtoError);
 
 /// Encodes a request as a frame with its length prefix and header.
 ///
@@ -17,20 +16,30 @@ pub struct WireError(String);
 ///
 /// Returns an error if the request cannot be represented in `version`, or the frame exceeds `i32::MAX` bytes.
 pub fn encode<R: Request>(request: &R, version: i16, correlation_id: i32, client_id: &str) -> Result<Bytes, WireError> {
-    let error = |e: kafka_protocol::ProtoError| WireError(e.to_string());
-    let header = RequestHeader::default()
-        .with_request_api_key(R::KEY)
-        .with_request_api_version(version)
-        .with_correlation_id(correlation_id)
-        .with_client_id(Some(StrBytes::from_string(client_id.to_owned())));
-    let mut frame = BytesMut::new();
-    frame.put_i32(0);
-    header.encode(&mut frame, R::header_version(version)).map_err(error)?;
-    request.encode(&mut frame, version).map_err(error)?;
-    let length = i32::try_from(frame.len() - 4)
-        .map_err(|_| WireError(format!("request of {} bytes exceeds the 2 GiB frame limit", frame.len())))?;
-    frame[..4].copy_from_slice(&length.to_be_bytes());
-    Ok(frame.freeze())
+    let mut frame = start_frame(R::KEY, version, R::header_version(version), correlation_id, client_id)?;
+    request.encode(&mut frame, version)?;
+    frame.end_frame()?;
+    Ok(frame.into_bytes())
+}
+
+fn start_frame(
+    api_key: i16,
+    version: i16,
+    header_version: i16,
+    correlation_id: i32,
+    client_id: &str,
+) -> Result<Writer, ProtoError> {
+    let mut frame = Writer::for_frame();
+    frame.put_slice(&api_key.to_be_bytes());
+    frame.put_slice(&version.to_be_bytes());
+    frame.put_slice(&correlation_id.to_be_bytes());
+    // The client ID is not a compact string, even in header version 2.
+    let format = Format { version: header_version, is_flexible: false };
+    StrBytes::from_string(client_id.to_owned()).write(&mut frame, format).map_err(|e| *e)?;
+    if header_version >= 2 {
+        frame.start_tagged_fields();
+    }
+    Ok(frame)
 }
 
 /// Decodes a response frame (without its length prefix), and returns the correlation ID and the response.
@@ -39,8 +48,16 @@ pub fn encode<R: Request>(request: &R, version: i16, correlation_id: i32, client
 ///
 /// Returns an error if the frame is not a valid response of this type and version.
 pub fn decode_response<R: Request>(mut frame: Bytes, version: i16) -> Result<(i32, R::Response), WireError> {
-    let error = |e: kafka_protocol::ProtoError| WireError(e.to_string());
-    let header = ResponseHeader::decode(&mut frame, R::Response::header_version(version)).map_err(error)?;
-    let response = R::Response::decode(&mut frame, version).map_err(error)?;
-    Ok((header.correlation_id, response))
+    let correlation_id = take_response_header(&mut frame, R::Response::header_version(version))?;
+    Ok((correlation_id, R::Response::decode(&mut frame, version)?))
+}
+
+/// Removes the header from a response frame, and returns its correlation ID.
+fn take_response_header(frame: &mut Bytes, version: i16) -> Result<i32, ProtoError> {
+    let (mut correlation_id, format) = (0_i32, Format { version, is_flexible: version >= 1 });
+    Reader::read_from(frame, DecodeLimits::NONE, &mut |reader| {
+        correlation_id.read(reader, format)?;
+        reader.skip_tagged_fields(format)
+    })?;
+    Ok(correlation_id)
 }

@@ -5,6 +5,7 @@ mod dist;
 mod docs;
 mod fuzz;
 mod long_runs;
+mod messages;
 mod python;
 mod run;
 mod setup;
@@ -31,6 +32,8 @@ enum Task {
     Tidy,
     /// Regenerate the generated documentation pages
     Docs,
+    /// Regenerate the Kafka message types and their test vectors from Apache Kafka's jars. Needs a JDK and Maven
+    Messages,
     /// Build and test the release files: archives, Debian packages, container images and Python wheels
     Dist(dist::Options),
     /// Run the long tests with a random seed
@@ -82,6 +85,7 @@ fn main() -> ExitCode {
         Task::System(Arguments { args }) => system::run(&args),
         Task::Tidy => tidy::run(),
         Task::Docs => docs::write(),
+        Task::Messages => messages::generate(),
         Task::Dist(options) => dist::run(&options),
         Task::Nightly(options) => long_runs::nightly(&options),
         Task::Sim(options) => long_runs::simulate(&options),

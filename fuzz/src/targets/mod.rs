@@ -3,6 +3,7 @@
 mod authentication;
 mod config;
 mod frame;
+mod message;
 mod metadata;
 mod metadata_log;
 mod peer;
@@ -28,6 +29,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "frame", run: frame::run, seeds: frame::seeds, max_len: 4096 },
     Target { name: "request", run: request::run, seeds: request::seeds, max_len: 4096 },
     Target { name: "response", run: response::run, seeds: response::seeds, max_len: 4096 },
+    Target { name: "message", run: message::run, seeds: message::seeds, max_len: 4096 },
     Target { name: "records", run: records::run, seeds: records::seeds, max_len: 4096 },
     Target { name: "storage", run: storage::run, seeds: storage::seeds, max_len: 4096 },
     Target { name: "metadata", run: metadata::run, seeds: metadata::seeds, max_len: 4096 },

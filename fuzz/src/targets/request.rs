@@ -1,11 +1,11 @@
 //! Fuzzes the request body of every supported API version. A request that decodes must survive an encode/decode round
 //! trip.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use chronik_protocol::api::{self, RequestBody, TABLE};
 use chronik_protocol::frame::{self, Frame};
 use chronik_protocol::messages::*;
-use chronik_protocol::{Encodable, StrBytes, Uuid};
+use chronik_protocol::{Encodable, ProtoError, StrBytes, Uuid};
 
 use super::frame::{FIXED, PER_BYTE};
 use super::split_control;
@@ -31,29 +31,10 @@ pub(super) fn frame(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// The result of encoding a message in a given version.
-pub(super) enum Encoded {
-    /// The version does not support one of the message's fields.
-    Unsupported,
-    /// The encoder wrote fewer bytes than the message's computed size, because it skipped an unknown tagged field whose
-    /// tag does not fit in 31 bits. The broker is not affected, because it never forwards such a message.
-    Partial,
-    Complete(Bytes),
-}
-
-pub(super) fn try_encode<M: Encodable>(message: &M, version: i16) -> Encoded {
-    let mut bytes = BytesMut::new();
-    match (message.encode(&mut bytes, version), message.compute_size(version)) {
-        (Ok(()), Ok(size)) if size == bytes.len() => Encoded::Complete(bytes.freeze()),
-        (Ok(()), Ok(_)) => Encoded::Partial,
-        _ => Encoded::Unsupported,
-    }
-}
-
 macro_rules! bodies {
     ($($name:ident)*) => {
-        fn encode(body: &RequestBody, version: i16) -> Encoded {
-            match body { $(RequestBody::$name(request) => try_encode(request, version),)* }
+        fn encode(body: &RequestBody, version: i16) -> Result<Bytes, ProtoError> {
+            match body { $(RequestBody::$name(request) => request.to_bytes(version),)* }
         }
 
         fn key_of(body: &RequestBody) -> i16 {
@@ -96,13 +77,8 @@ pub(super) fn run(input: &[u8]) {
     let Ok(Frame::Request(parsed)) = parsed else { return };
     let (header, request) = *parsed;
     assert_eq!((header.api_key, header.api_version, header.correlation_id), (key, version, 7));
-    let reencoded = match encode(&request, version) {
-        Encoded::Complete(reencoded) => reencoded,
-        Encoded::Partial => return,
-        Encoded::Unsupported => {
-            panic!("{request:?} was decoded from version {version} but cannot be encoded in that version")
-        }
-    };
+    let reencoded = encode(&request, version)
+        .unwrap_or_else(|e| panic!("{request:?} was decoded from version {version} but cannot be encoded in it: {e}"));
     match frame::parse_request(frame(key, version, &reencoded).into()) {
         Ok(Frame::Request(parsed)) => assert_eq!(parsed.1, request, "api key {key} version {version}"),
         other => panic!("API key {key} version {version}: the re-encoded request parsed as {other:?}"),
@@ -120,10 +96,7 @@ pub(super) fn samples() -> impl Iterator<Item = (i16, i16, Vec<u8>)> {
     let bodies = requests();
     versions().into_iter().flat_map(move |(key, version)| {
         let for_key = bodies.iter().filter(move |body| key_of(body) == key);
-        let encoded = for_key.filter_map(move |body| match encode(body, version) {
-            Encoded::Complete(bytes) => Some((key, version, bytes.to_vec())),
-            Encoded::Partial | Encoded::Unsupported => None,
-        });
+        let encoded = for_key.filter_map(move |body| Some((key, version, encode(body, version).ok()?.to_vec())));
         encoded.collect::<Vec<_>>()
     })
 }

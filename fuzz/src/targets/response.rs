@@ -2,13 +2,12 @@
 //! encode/decode round trip.
 
 use bytes::{Buf, Bytes};
-use chronik_protocol::Decodable;
 use chronik_protocol::messages::*;
 use chronik_protocol::request::{Request, decode_response};
+use chronik_protocol::{Decodable, Encodable};
 
 use super::frame::{FIXED, PER_BYTE};
-use super::request::{self, Encoded, try_encode};
-use super::split_control;
+use super::{request, split_control};
 use crate::budget;
 
 fn check<R: Request>(frame: Bytes, version: i16)
@@ -18,13 +17,9 @@ where
     let length = frame.len();
     let decoded = budget::proportional(length, PER_BYTE, FIXED, || decode_response::<R>(frame, version));
     let Ok((_, response)) = decoded else { return };
-    let mut reencoded = match try_encode(&response, version) {
-        Encoded::Complete(reencoded) => reencoded,
-        Encoded::Partial => return,
-        Encoded::Unsupported => {
-            panic!("{response:?} was decoded from version {version} but cannot be encoded in that version")
-        }
-    };
+    let mut reencoded = response
+        .to_bytes(version)
+        .unwrap_or_else(|e| panic!("{response:?} was decoded from version {version} but cannot be encoded in it: {e}"));
     let decoded = R::Response::decode(&mut reencoded, version).expect("an encoded response can be decoded");
     assert_eq!(decoded, response, "api key {} version {version}", R::KEY);
 }

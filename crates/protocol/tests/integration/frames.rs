@@ -7,7 +7,7 @@ use chronik_protocol::frame::{Frame, FrameError, RequestHeader, parse_request, p
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use chronik_protocol::messages::{FetchRequest, MetadataRequest, ProduceRequest, TopicName};
+use chronik_protocol::messages::{DeleteGroupsRequest, FetchRequest, MetadataRequest, ProduceRequest, TopicName};
 use chronik_protocol::request::{Request, encode};
 
 fn parse<R: Request>(request: &R, version: i16) -> Result<(RequestHeader, RequestBody), FrameError> {
@@ -49,6 +49,8 @@ fn request_is_small_unless_it_has_many_fields_or_long_strings() {
         ProduceRequest::default().with_topic_data(vec![topic])
     };
     assert!(is_small(&produce(4, 1 << 20)) && is_small(&produce(5_000, 100)) && !is_small(&produce(50_000, 0)));
+    let long_name = TopicProduceData::default().with_name(name("x".repeat(5_000)));
+    assert!(!is_small(&ProduceRequest::default().with_topic_data(vec![long_name])));
 }
 
 #[test]
@@ -64,6 +66,10 @@ fn request_with_too_many_fields_is_rejected() {
     let topics = vec![TopicProduceData::default(); 1_000_000];
     let error = parse(&ProduceRequest::default().with_topic_data(topics), 9)
         .expect_err("a request with a million topics should exceed the field limit");
+    assert!(error.to_string().contains("more than 1200000 fields"), "{error}");
+    // This array is rejected by its length, before any memory is reserved for it.
+    let groups = DeleteGroupsRequest::default().with_groups_names(vec![Default::default(); 1_200_000]);
+    let error = parse(&groups, 2).expect_err("the length and the groups should exceed the field limit");
     assert!(error.to_string().contains("more than 1200000 fields"), "{error}");
 }
 
@@ -91,6 +97,19 @@ fn invalid_utf8_is_decoded_with_replacement_characters() {
     assert!(matches!(parse_topic_names(&[long; 7]), Err(FrameError::MalformedBody { .. })));
     // One more invalid byte would make a string too long for any response.
     assert!(matches!(parse_topic_names(&[&[0xff; 10_923]]), Err(FrameError::MalformedBody { .. })));
+}
+
+#[test]
+fn invalid_utf8_is_replaced_in_strings_but_not_in_records() {
+    let partition = PartitionProduceData::default().with_records(Some(Bytes::from_static(b"\xff")));
+    let request = |topic: &str| {
+        let topic = TopicProduceData::default().with_name(name(topic.into()));
+        ProduceRequest::default().with_topic_data(vec![topic.with_partition_data(vec![partition.clone()])])
+    };
+    let frame = encode(&request("a?"), 9, 1, "client").expect("the request should encode");
+    let frame = frame[4..].iter().map(|byte| if *byte == b'?' { 0xff } else { *byte }).collect();
+    let Ok(Frame::Request(parsed)) = parse_request(frame) else { panic!("expected `Frame::Request`") };
+    assert_eq!(parsed.1, RequestBody::Produce(request("a\u{fffd}")));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Tests of frames, messages and record batches.
 
+mod codec;
 mod frames;
 mod messages;
 mod records_codecs;

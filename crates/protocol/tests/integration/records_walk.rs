@@ -2,12 +2,10 @@
 
 use std::ops::ControlFlow;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use chronik_protocol::batch::{BatchHeader, Compression, HEADER_LEN};
 use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::records::{self, Limits, Record, RecordFault, RecordHeader, RecordMeta, RecordsError};
-use kafka_protocol::protocol::StrBytes;
-use kafka_protocol::records as reference;
 
 use crate::records_support;
 use crate::records_support::{CODECS, Rng, batch_of, long_value, read, vector};
@@ -149,57 +147,47 @@ fn random_batches_round_trip() {
     }
 }
 
-fn to_library_record(record: &Record) -> reference::Record {
-    reference::Record {
-        transactional: false,
-        control: false,
-        delete_horizon_ms: None,
-        partition_leader_epoch: -1,
-        producer_id: -1,
-        producer_epoch: -1,
-        timestamp_type: reference::TimestampType::Creation,
-        offset: record.offset,
-        sequence: -1,
-        timestamp: record.timestamp,
-        key: record.key.clone(),
-        value: record.value.clone(),
-        headers: record
-            .headers
-            .iter()
-            .map(|h| (StrBytes::from_utf8(h.key.clone()).expect("header keys should be UTF-8"), h.value.clone()))
-            .collect(),
+fn put_zigzag(to: &mut Vec<u8>, value: i64) {
+    let mut rest = ((value << 1) ^ (value >> 63)) as u64;
+    while rest >= 0x80 {
+        to.push(rest as u8 | 0x80);
+        rest >>= 7;
     }
+    to.push(rest as u8);
 }
 
-fn from_library_record(record: reference::Record) -> Record {
-    Record {
-        offset: record.offset,
-        timestamp: record.timestamp,
-        attributes: 0,
-        key: record.key,
-        value: record.value,
-        headers: record.headers.into_iter().map(|(key, value)| RecordHeader { key: key.into_bytes(), value }).collect(),
-    }
+fn put_field(to: &mut Vec<u8>, field: Option<&[u8]>) {
+    put_zigzag(to, field.map_or(-1, |bytes| bytes.len() as i64));
+    to.put_slice(field.unwrap_or_default());
 }
 
-/// The `kafka-protocol` crate has an independent implementation of the record batch format.
+/// Encodes the records of an uncompressed batch with the base offset 0, without using the code under test.
+fn encode_independently(records: &[Record]) -> Vec<u8> {
+    let mut body = Vec::new();
+    for record in records {
+        let mut fields = vec![0];
+        put_zigzag(&mut fields, record.timestamp - records[0].timestamp);
+        put_zigzag(&mut fields, record.offset);
+        put_field(&mut fields, record.key.as_deref());
+        put_field(&mut fields, record.value.as_deref());
+        put_zigzag(&mut fields, record.headers.len() as i64);
+        for header in &record.headers {
+            put_field(&mut fields, Some(&header.key));
+            put_field(&mut fields, header.value.as_deref());
+        }
+        put_field(&mut body, Some(&fields));
+    }
+    body
+}
+
 #[test]
-fn batches_interoperate_with_the_kafka_protocol_crate() {
+fn random_batches_match_an_independent_encoder() {
     let mut rng = Rng::new(12);
-    let options = reference::RecordEncodeOptions { version: 2, compression: reference::Compression::None };
     for _ in 0..300 {
-        let mut records = random_records(&mut rng);
-        // The offsets must be consecutive, because the `kafka-protocol` crate's encoder starts a new batch at a gap.
-        records.iter_mut().enumerate().for_each(|(i, r)| r.offset = i as i64);
-        let library_records: Vec<_> = records.iter().map(to_library_record).collect();
-        let mut encoded = BytesMut::new();
-        reference::RecordBatchEncoder::encode(&mut encoded, library_records.iter(), &options)
-            .expect("the library should encode the records");
-        assert_eq!(read(&encoded.freeze(), LIMITS), Ok(records.clone()));
-
-        let mut ours = build(&records, Compression::None);
-        let decoded = reference::RecordBatchDecoder::decode(&mut ours).expect("the library should decode the batch");
-        assert_eq!(decoded.records.into_iter().map(from_library_record).collect::<Vec<_>>(), records);
+        let records = random_records(&mut rng);
+        let batch = build(&records, Compression::None);
+        assert!(batch[HEADER_LEN..] == encode_independently(&records));
+        assert_eq!(read(&batch, LIMITS), Ok(records));
     }
 }
 

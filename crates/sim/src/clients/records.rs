@@ -106,7 +106,7 @@ pub(super) async fn init_producer_id(client: &mut Client) -> i64 {
         if let Some(response) = client.call(&InitProducerIdRequest::default().with_transactional_id(None), 4).await
             && response.error_code == 0
         {
-            return response.producer_id.0;
+            return response.producer_id;
         }
         sleep(RETRY_BACKOFF).await;
         client.use_random_broker();

@@ -16,7 +16,8 @@ Third-party licenses
 
 The chronik binary contains the Rust crates that are listed below, and the C and assembly code that they bundle. It also
 contains the Rust standard library (MIT OR Apache-2.0), and may contain Zig's compiler runtime (MIT) and LLVM's
-libunwind (Apache-2.0 WITH LLVM-exception).
+libunwind (Apache-2.0 WITH LLVM-exception). Its message layouts are generated from the schemas of Apache Kafka,
+which The Apache Software Foundation develops and licenses under Apache-2.0.
 
 The license files of the crates follow the list. The authors are named for each crate that has no license file.
 

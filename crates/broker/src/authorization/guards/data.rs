@@ -9,7 +9,7 @@ use chronik_protocol::messages::offset_for_leader_epoch_response::{EpochEndOffse
 use chronik_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use chronik_protocol::messages::{
     DeleteRecordsRequest, InitProducerIdRequest, InitProducerIdResponse, ListOffsetsRequest,
-    OffsetForLeaderEpochRequest, ProduceRequest, ProducerId,
+    OffsetForLeaderEpochRequest, ProduceRequest,
 };
 use chronik_security::acl::Operation;
 
@@ -102,7 +102,7 @@ impl Guarded for InitProducerIdRequest {
         };
         let error_response = |error: ErrorCode| {
             let response = InitProducerIdResponse::default().with_error_code(error.code());
-            response.with_producer_id(ProducerId(-1)).with_producer_epoch(-1)
+            response.with_producer_id(-1).with_producer_epoch(-1)
         };
         match error {
             None => Ok(Allowed::whole(self)),

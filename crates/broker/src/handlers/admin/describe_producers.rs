@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
-use chronik_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
+use chronik_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
 
 use super::Context;
 use crate::partitions::Partitions;
@@ -31,7 +31,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DescribeProducersRequest) 
                 Ok(partition) => response.with_active_producers(partition.with_producers(|all| {
                     let state = |(producer_id, state): (i64, &chronik_storage::producers::ProducerState)| {
                         ProducerState::default()
-                            .with_producer_id(ProducerId(producer_id))
+                            .with_producer_id(producer_id)
                             .with_producer_epoch(state.epoch.into())
                             .with_last_sequence(state.batches.back().map_or(-1, |batch| batch.last_sequence))
                             .with_last_timestamp(state.last_timestamp)

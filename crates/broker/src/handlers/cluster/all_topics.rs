@@ -8,7 +8,7 @@ use bytes::Bytes;
 use chronik_metadata::Image;
 use chronik_protocol::messages::MetadataResponse;
 use chronik_protocol::types::{LeaderEpoch, Offset};
-use chronik_protocol::{ByteBufMut, Encodable, ProtoError};
+use chronik_protocol::{Encodable, ProtoError, Writer};
 
 use super::topic_metadata::describe_all_topics;
 use crate::handlers::Throttled;
@@ -79,29 +79,19 @@ impl AllTopics<'_> {
             return Ok(body);
         }
         let topics = describe_all_topics(&self.image, base.controller_id, self.operations);
-        let mut body = Vec::new();
-        base.clone().with_topics(topics).encode(&mut body, version)?;
-        body.shrink_to_fit();
-        let body = Bytes::from(body);
+        let body = base.clone().with_topics(topics).to_bytes(version)?;
         self.cache.0.store(Some(Arc::new((self.key(base, version), body.clone()))));
         Ok(body)
     }
 }
 
 impl Encodable for CacheableMetadata<'_> {
-    fn encode<B: ByteBufMut>(&self, frame: &mut B, version: i16) -> Result<(), ProtoError> {
+    fn encode(&self, frame: &mut Writer, version: i16) -> Result<(), ProtoError> {
         match &self.all {
             Some(all) => frame.put_shared_bytes(all.encode(&self.response, version)?),
             None => self.response.encode(frame, version)?,
         }
         Ok(())
-    }
-
-    fn compute_size(&self, version: i16) -> Result<usize, ProtoError> {
-        match &self.all {
-            Some(all) => Ok(all.encode(&self.response, version)?.len()),
-            None => self.response.compute_size(version),
-        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Handler for InitProducerId (22, KIP-98), which assigns a new producer ID to an idempotent producer.
 
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
+use chronik_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use tracing::warn;
 
 use super::Context;
@@ -11,13 +11,10 @@ const NONE: i64 = -1;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: InitProducerIdRequest) -> InitProducerIdResponse {
     match producer_id(cx, &request).await {
-        Ok((id, epoch)) => {
-            InitProducerIdResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(epoch)
+        Ok((id, epoch)) => InitProducerIdResponse::default().with_producer_id(id).with_producer_epoch(epoch),
+        Err(e) => {
+            InitProducerIdResponse::default().with_error_code(e.code()).with_producer_id(-1).with_producer_epoch(-1)
         }
-        Err(e) => InitProducerIdResponse::default()
-            .with_error_code(e.code())
-            .with_producer_id(ProducerId(-1))
-            .with_producer_epoch(-1),
     }
 }
 
@@ -27,7 +24,7 @@ async fn producer_id(cx: &Context<'_>, request: &InitProducerIdRequest) -> Resul
         return Err(ErrorCode::InvalidRequest);
     }
     // The producer ID and epoch must be both set or both unset (KIP-360).
-    if (request.producer_id.0 == NONE) != (i64::from(request.producer_epoch) == NONE) {
+    if (request.producer_id == NONE) != (i64::from(request.producer_epoch) == NONE) {
         return Err(ErrorCode::InvalidRequest);
     }
     // Without a transactional ID, Kafka ignores the producer's existing ID and epoch and assigns a new ID.

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use chronik_env::sim_disk::DiskCall;
-use chronik_protocol::messages::{ApiVersionsRequest, InitProducerIdRequest, ProducerId};
+use chronik_protocol::messages::{ApiVersionsRequest, InitProducerIdRequest};
 use chronik_protocol::request::{self, Request};
 use tokio::io::AsyncWriteExt;
 use tokio::runtime::Builder;
@@ -53,7 +53,7 @@ fn started_request_completes_even_if_client_does_not_read() {
         send(&mut client, &ApiVersionsRequest::default(), 0).await;
         wait_until("a response should be buffered for the client", || network.responses.bytes() > 0).await;
         let commit = disk.block_calls(DiskCall::SyncData, "/data/__meta-0/");
-        let request = InitProducerIdRequest::default().with_transactional_id(None).with_producer_id(ProducerId(-1));
+        let request = InitProducerIdRequest::default().with_transactional_id(None).with_producer_id(-1);
         send(&mut client, &request.with_producer_epoch(-1), 3).await;
         wait_until("producer ID allocation should block on the metadata fsync", || commit.blocked_calls() > 0).await;
         // Push the broker's total of unsent response bytes above its soft limit, at which a connection with unsent

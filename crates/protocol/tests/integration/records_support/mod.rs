@@ -14,7 +14,10 @@ pub fn vector(name: &str) -> Bytes {
         .lines()
         .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))
         .unwrap_or_else(|| panic!("records_vectors.txt has no vector named {name}"));
-    let hex = line.trim();
+    from_hex(line.trim())
+}
+
+pub fn from_hex(hex: &str) -> Bytes {
     (0..hex.len())
         .step_by(2)
         .map(|i| u8::from_str_radix(&hex[i..i + 2], 16).expect("test vectors should be hexadecimal"))

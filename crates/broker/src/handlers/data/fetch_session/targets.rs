@@ -209,7 +209,7 @@ fn requested_targets(request: &FetchRequest) -> impl Iterator<Item = Target> {
         topic.partitions.iter().map(move |partition| Target {
             key: TargetKey { topic_id: topic.topic_id, topic: key_name.clone(), index: partition.partition },
             name: name.clone(),
-            request: partition.clone().with_unknown_tagged_fields(BTreeMap::new()),
+            request: partition.clone(),
             last_sent: NO_OFFSETS_SENT,
             watch: None,
             progress: None,
