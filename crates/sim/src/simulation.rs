@@ -12,6 +12,7 @@ use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_metadata::Image;
 use chronik_metadata::record::QuorumMember;
 use chronik_protocol::rng::Rng;
+use chronik_protocol::types::BrokerId;
 
 use crate::clients::records::Producer;
 use crate::clients::{
@@ -252,17 +253,17 @@ impl Simulation<'_> {
     }
 }
 
-fn fenced_brokers(image: &Image) -> impl Iterator<Item = i32> {
+fn fenced_brokers(image: &Image) -> impl Iterator<Item = BrokerId> {
     image.brokers().filter(|broker| broker.fenced).map(|broker| broker.id)
 }
 
 /// Describes each partition that has no leader, is under-replicated or is being reassigned.
 fn unhealthy_partitions(image: &Image) -> Vec<String> {
-    let all = image.topics().flat_map(|topic| (0..).zip(topic.partitions()).map(move |entry| (topic.name(), entry)));
+    let all = image.topics().flat_map(|topic| topic.indexed_partitions().map(move |entry| (topic.name(), entry)));
     all.filter(|(_, (_, state))| {
         state.leader < 0 || state.isr().len() < state.replicas().len() || state.is_reassigning()
     })
-    .map(|(topic, (index, state)): (_, (i32, _))| format!("{topic}-{index}: {state:?}"))
+    .map(|(topic, (index, state))| format!("{topic}-{index}: {state:?}"))
     .collect()
 }
 

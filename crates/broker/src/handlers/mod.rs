@@ -13,8 +13,7 @@ mod operations;
 
 use chronik_metadata::request::{NewTopic, TopicDefaults};
 use chronik_protocol::StrBytes;
-use chronik_protocol::messages::{BrokerId as WireBrokerId, TopicName as WireTopicName};
-use chronik_protocol::types::BrokerId;
+use chronik_protocol::messages::TopicName as WireTopicName;
 
 pub(crate) use self::context::RequestContext;
 pub(crate) use self::metering::{Meter, Throttled, Timed};
@@ -30,11 +29,6 @@ const TIMEOUT_NOT_POSITIVE: &str = "The request timeout is zero or negative, so 
 /// Converts a topic name to the protocol's topic name type.
 fn wire_name(name: &str) -> WireTopicName {
     WireTopicName(StrBytes::from_string(name.to_owned()))
-}
-
-/// Converts broker IDs to the protocol's broker ID type.
-fn wire_ids(ids: &[BrokerId]) -> Vec<WireBrokerId> {
-    ids.iter().map(|id| WireBrokerId(id.0)).collect()
 }
 
 /// Charges a topic creation to the controller mutation quota (KIP-599) and returns whether it may proceed. A topic

@@ -199,7 +199,7 @@ impl ReplicaRepairer {
             .with_partition_max_bytes(max_bytes);
         let topic = FetchTopic::default().with_topic_id(key.topic_id).with_partitions(vec![fetch_partition]);
         let broker_epoch = self.controller.image().broker(self.settings.node_id()).map_or(-1, |broker| broker.epoch);
-        let replica = ReplicaState::default().with_replica_id(DEBUGGING_CONSUMER.0.into());
+        let replica = ReplicaState::default().with_replica_id(DEBUGGING_CONSUMER);
         let request = FetchRequest::default()
             .with_max_bytes(max_bytes)
             .with_session_epoch(-1)

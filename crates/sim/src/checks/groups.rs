@@ -3,8 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use chronik_protocol::types::PartitionId;
-
 use super::register::Register;
 
 /// The committed offset reported for a partition that has no commit.
@@ -16,9 +14,9 @@ pub const SESSION_TIMEOUT_MS: u64 = 2_000;
 /// The assignments and committed offsets of one consumer group. All times are in simulated milliseconds.
 #[derive(Default)]
 pub struct GroupHistory {
-    committed: BTreeMap<PartitionId, Register>,
-    assigned: BTreeMap<(i32, PartitionId), String>,
-    owners: BTreeMap<PartitionId, Owner>,
+    committed: BTreeMap<i32, Register>,
+    assigned: BTreeMap<(i32, i32), String>,
+    owners: BTreeMap<i32, Owner>,
 }
 
 struct Owner {
@@ -31,7 +29,7 @@ struct Owner {
 
 impl GroupHistory {
     /// Returns the model that tracks which committed offsets a read of `partition` may return.
-    pub fn committed(&mut self, partition: PartitionId) -> &mut Register {
+    pub fn committed(&mut self, partition: i32) -> &mut Register {
         let name = || format!("G1: the committed offset of partition {partition}");
         self.committed.entry(partition).or_insert_with(|| Register::new(name(), NO_OFFSET))
     }
@@ -44,7 +42,7 @@ impl GroupHistory {
     /// generation, or the previous owner has not revoked it and still has a live session.
     pub fn record_assignment(
         &mut self,
-        partition: PartitionId,
+        partition: i32,
         member_id: &str,
         generation: i32,
         sent_ms: u64,

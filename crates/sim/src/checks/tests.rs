@@ -10,7 +10,7 @@ use chronik_metadata::record::{
 };
 use chronik_metadata::request::{HeartbeatResponse, RegisteredBroker};
 use chronik_metadata::{Image, Response};
-use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
 
 use super::committed::Entry;
 use super::groups::{GroupHistory, check_stale_commit};
@@ -95,11 +95,11 @@ fn commit(offset: i64) -> Record {
 /// Returns the image after each entry of `log`.
 fn images(log: &[(i32, Vec<Record>)]) -> Vec<Arc<Image>> {
     let mut image = Image::default();
-    let after = |(offset, (epoch, records)): (usize, &(i32, Vec<Record>))| {
-        image.apply(offset as i64, *epoch, records);
+    let after = |(offset, (epoch, records)): (Offset, &(i32, Vec<Record>))| {
+        image.apply(offset, LeaderEpoch(*epoch), records);
         Arc::new(image.clone())
     };
-    log.iter().enumerate().map(after).collect()
+    Offset(0).onward().zip(log).map(after).collect()
 }
 
 /// Returns the violations found when two nodes publish the sequences of metadata images `one` and `two`. The first node
@@ -112,7 +112,8 @@ fn check_images(one: &[Arc<Image>], two: &[Arc<Image>]) -> Vec<String> {
         for image in images {
             violations.extend(checker.observe(node, 1, image));
             if node == NODE && image.offset() == 3 {
-                let committed = AckedWrite::Committed { group_id: "g".into(), topic: "t".into(), partition: 0 };
+                let committed =
+                    AckedWrite::Committed { group_id: "g".into(), topic: "t".into(), partition: PartitionId(0) };
                 violations.extend(checker.record_ack(node, committed, 5));
                 let config = AckedWrite::Config { topic: "t".into(), key: "retention.ms" };
                 violations.extend(checker.record_ack(node, config, 100));
@@ -147,19 +148,19 @@ fn checker_with_log(log: &[(i32, Vec<Record>)]) -> MetadataChecker {
 fn entries(log: &[(i32, Vec<Record>)]) -> Vec<Entry> {
     let entry = |(offset, (epoch, records)): (Offset, &(i32, Vec<Record>))| Entry {
         offset,
-        epoch: *epoch,
+        epoch: LeaderEpoch(*epoch),
         records: records.clone(),
     };
-    (0..).zip(log).map(entry).collect()
+    Offset(0).onward().zip(log).map(entry).collect()
 }
 
 /// Returns the violations found when all of `log` is committed, but the leader of `epoch` has applied only the first
 /// `applied` entries.
-fn check_leader_with_prefix(log: &[(i32, Vec<Record>)], applied: usize, epoch: LeaderEpoch) -> Vec<String> {
+fn check_leader_with_prefix(log: &[(i32, Vec<Record>)], applied: usize, epoch: i32) -> Vec<String> {
     let mut checker = checker_with_log(log);
     let mut violations: Vec<_> =
         images(&log[..applied]).iter().flat_map(|image| checker.observe(NODE, 1, image)).collect();
-    violations.extend(checker.observe_leader(NODE, epoch));
+    violations.extend(checker.observe_leader(NODE, LeaderEpoch(epoch)));
     violations
 }
 
@@ -171,16 +172,16 @@ fn check_uncommitted_entry() -> Vec<String> {
     own[4] = (2, vec![Record::ControllerElected(ControllerElected { controller_id: 2, elected_ms: 1 }), config("101")]);
     let images = images(&own);
     images[..4].iter().for_each(|image| assert_eq!(checker.observe(NODE, 1, image), [""; 0]));
-    assert_eq!(checker.observe_leader(NODE, 1), [""; 0]);
+    assert_eq!(checker.observe_leader(NODE, LeaderEpoch(1)), [""; 0]);
     checker.observe(NODE, 1, &images[4])
 }
 
 /// Returns the invariant violations that the checker reports if broker `broker_id` acts as the group coordinator for a
 /// request. `request_offset` is the latest metadata log offset when the request was sent.
-fn check_group_request(broker_id: BrokerId, request_offset: Offset) -> Vec<String> {
+fn check_group_request(broker_id: i32, request_offset: i64) -> Vec<String> {
     let mut checker = checker_with_log(&log());
     images(&log()).iter().for_each(|image| assert_eq!(checker.observe(NODE, 1, image), [""; 0]));
-    checker.check_coordinator(NODE, broker_id, "g", request_offset).into_iter().collect()
+    checker.check_coordinator(NODE, BrokerId(broker_id), "g", Offset(request_offset)).into_iter().collect()
 }
 
 /// Returns a log that adds voters. Each element of `entries` gives an epoch and the members that become voters in one

@@ -6,6 +6,7 @@ use chronik_protocol::StrBytes;
 use chronik_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use chronik_protocol::messages::{GroupId, OffsetCommitRequest, OffsetFetchRequest};
+use chronik_protocol::types::PartitionId;
 use tokio::time::sleep;
 
 use super::{Client, RunContext};
@@ -52,7 +53,7 @@ async fn commit_one(client: &mut Client, group_id: &str, offset: i64) -> bool {
     if error == Some(0) {
         client.run.report(client.check_coordinator(group_id, request_offset));
         let (group_id, topic) = (group_id.to_owned(), client.run.topic.to_owned());
-        client.run.record_ack(AckedWrite::Committed { group_id, topic, partition: 0 }, offset);
+        client.run.record_ack(AckedWrite::Committed { group_id, topic, partition: PartitionId(0) }, offset);
     }
     error == Some(0)
 }

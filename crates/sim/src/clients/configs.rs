@@ -7,6 +7,7 @@ use chronik_protocol::StrBytes;
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use chronik_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use chronik_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+use chronik_protocol::types::BrokerId;
 use tokio::time::sleep;
 
 use super::topics::create;
@@ -64,7 +65,7 @@ pub async fn watch(run: RunContext) {
 /// replicas of new topics.
 pub async fn drain_nodes(run: RunContext) {
     let set_drain = async |node_id: u64, is_drained: bool| {
-        let (mut client, name) = (Client::new(&run.only(&host_of(node_id as i32))), node_id.to_string());
+        let (mut client, name) = (Client::new(&run.only(&host_of(BrokerId(node_id as i32)))), node_id.to_string());
         let error = set(&mut client, (BROKER_RESOURCE, &name), "broker.drain", is_drained.to_string()).await;
         run.trace.note(format_args!("{} set broker.drain={is_drained} for node {node_id}: {error:?}", run.name));
         sleep(Duration::from_millis(run.below(2_000))).await;
@@ -77,7 +78,7 @@ pub async fn drain_nodes(run: RunContext) {
     let drained = || Some(run.checker.lock().newest_image()?.brokers().find(|broker| broker.is_drained)?.id);
     sleep(Duration::from_secs(2)).await;
     while let Some(node_id) = drained() {
-        set_drain(node_id as u64, false).await;
+        set_drain(node_id.0 as u64, false).await;
     }
 }
 

@@ -12,6 +12,7 @@ use chronik_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use chronik_protocol::messages::{
     GroupId, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest, SyncGroupRequest,
 };
+use chronik_protocol::types::PartitionId;
 use tokio::time::sleep;
 
 use super::{Client, PARTITIONS, RETRY_BACKOFF, RunContext, commits};
@@ -150,9 +151,10 @@ impl Member {
                     Some(0) => {
                         self.run.history.lock().group.committed(*partition).confirm_write(*offset);
                         let (group_id, topic) = (GROUP.to_owned(), self.run.topic.to_owned());
-                        self.client
-                            .run
-                            .record_ack(AckedWrite::Committed { group_id, topic, partition: *partition }, *offset);
+                        self.client.run.record_ack(
+                            AckedWrite::Committed { group_id, topic, partition: PartitionId(*partition) },
+                            *offset,
+                        );
                     }
                     Some(_) => return StopReason::Rejoin,
                     None => return StopReason::Leave,

@@ -135,7 +135,7 @@ impl RunContext {
 
 /// Returns the host name of a broker.
 fn host_of(id: BrokerId) -> String {
-    cluster::name(id as usize - 1)
+    cluster::name(id.0 as usize - 1)
 }
 
 /// A Kafka client with a single connection, which is reopened after each failure.
@@ -199,8 +199,8 @@ impl Client {
         let Some(response) = self.call(&request, 3).await.filter(|response| response.error_code == 0) else {
             return false;
         };
-        (self.run.broker, self.connection) = (host_of(response.node_id.0), None);
-        self.coordinator = Some(response.node_id.0);
+        (self.run.broker, self.connection) = (host_of(response.node_id), None);
+        self.coordinator = Some(response.node_id);
         true
     }
 

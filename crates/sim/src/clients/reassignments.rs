@@ -106,7 +106,7 @@ pub async fn audit(run: RunContext) {
         while reassign(&mut client, partition, Some(target.clone())).await != Some(0) {
             sleep(RETRY_BACKOFF).await;
         }
-        let target: Vec<_> = target.iter().map(|id| host_of(id.0)).collect();
+        let target: Vec<_> = target.iter().map(|id| host_of(*id)).collect();
         let is_complete = |info: topics::PartitionInfo| {
             info.replicas == target && target.iter().all(|name| info.in_sync.contains(name)) && info.leader.is_some()
         };

@@ -10,7 +10,7 @@ use chronik_metadata::request::{
     RegisterBroker,
 };
 use chronik_metadata::{Image, Request};
-use chronik_protocol::types::{BrokerId, Offset};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_quorum::ControllerHandle;
 use tokio::time::{sleep, timeout};
 
@@ -109,7 +109,7 @@ fn requests((incarnation, since): &Incarnation, image: &Image) -> Vec<Request> {
             broker_id,
             broker_epoch,
             partitions,
-            above_epoch: -1,
+            above_epoch: LeaderEpoch::UNKNOWN,
         }));
     }
     let mut groups = image.groups().map(|(group_id, _)| group_id);

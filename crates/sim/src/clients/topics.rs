@@ -56,9 +56,9 @@ pub(super) struct PartitionInfo {
 pub(super) async fn partition_info(client: &mut Client, partition: i32) -> Option<PartitionInfo> {
     let response = describe(client, &[client.run.topic.to_owned()]).await?;
     let metadata = response.topics.first()?.partitions.iter().find(|metadata| metadata.partition_index == partition)?;
-    let names = |ids: &[BrokerId]| ids.iter().map(|id| host_of(id.0)).collect();
+    let names = |ids: &[BrokerId]| ids.iter().map(|id| host_of(*id)).collect();
     Some(PartitionInfo {
-        leader: (metadata.leader_id.0 >= 0).then(|| host_of(metadata.leader_id.0)),
+        leader: (metadata.leader_id >= 0).then(|| host_of(metadata.leader_id)),
         replicas: names(&metadata.replica_nodes),
         in_sync: names(&metadata.isr_nodes),
     })

@@ -9,7 +9,7 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::create_topics_request::CreatableTopic;
 use chronik_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use chronik_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
-use chronik_protocol::types::{BrokerId, PartitionId};
+use chronik_protocol::types::PartitionId;
 
 use super::Context;
 use super::config_changes::warn_about_ignored_configs;
@@ -84,11 +84,7 @@ fn validate(cx: &Context<'_>, topic: &CreatableTopic) -> Result<NewTopic, String
         topic_id: stray.map(|(topic_id, _)| topic_id),
         num_partitions: stray.map_or(topic.num_partitions, |(_, num_partitions)| num_partitions),
         replication_factor: topic.replication_factor,
-        assignments: topic
-            .assignments
-            .iter()
-            .map(|a| (PartitionId(a.partition_index), a.broker_ids.iter().map(|b| BrokerId(b.0)).collect()))
-            .collect(),
+        assignments: topic.assignments.iter().map(|a| (PartitionId(a.partition_index), a.broker_ids.clone())).collect(),
         configs,
     })
 }

@@ -13,11 +13,11 @@ use chronik_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse,
 };
-use chronik_protocol::types::{BrokerId, MAX_TOPIC_NAME, PartitionId};
+use chronik_protocol::types::{MAX_TOPIC_NAME, PartitionId};
 use tracing::info;
 
 use super::Context;
-use crate::handlers::{text, wire_ids, wire_name};
+use crate::handlers::{text, wire_name};
 
 pub(crate) async fn alter(
     cx: &Context<'_>,
@@ -33,7 +33,7 @@ pub(crate) async fn alter(
         topic.partitions.iter().map(move |partition| Reassignment {
             topic: name.clone(),
             partition: PartitionId(partition.partition_index),
-            replicas: partition.replicas.as_ref().map(|ids| ids.iter().map(|id| BrokerId(id.0)).collect()),
+            replicas: partition.replicas.clone(),
         })
     });
     let alteration =
@@ -92,9 +92,9 @@ fn ongoing<'a>(
     let partition = |(index, state): (PartitionId, &Partition)| {
         OngoingPartitionReassignment::default()
             .with_partition_index(index.0)
-            .with_replicas(wire_ids(state.replicas()))
-            .with_adding_replicas(wire_ids(state.adding()))
-            .with_removing_replicas(wire_ids(state.removing()))
+            .with_replicas(state.replicas().to_vec())
+            .with_adding_replicas(state.adding().to_vec())
+            .with_removing_replicas(state.removing().to_vec())
     };
     let partitions: Vec<_> = moving.map(partition).collect();
     let named = OngoingTopicReassignment::default().with_name(wire_name(topic.name()));

@@ -5,7 +5,7 @@ use chronik_metadata::record::QuorumMember;
 use chronik_protocol::Uuid;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_quorum_response::{Listener, Node, PartitionData, ReplicaState, TopicData};
-use chronik_protocol::messages::{BrokerId as WireBrokerId, DescribeQuorumRequest, DescribeQuorumResponse};
+use chronik_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use chronik_protocol::replica_image::ReplicaImage;
 use chronik_protocol::types::{BrokerId, Offset};
 use chronik_quorum::MemberState;
@@ -31,7 +31,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DescribeQuorumRequest) -> 
                     .with_partition_index(index)
                     .with_error_code(ErrorCode::UnknownTopicOrPartition.code())
                     .with_error_message(None)
-                    .with_leader_id(WireBrokerId(-1))
+                    .with_leader_id(BrokerId::NONE)
                     .with_leader_epoch(-1)
                     .with_high_watermark(-1),
             ),
@@ -50,7 +50,7 @@ async fn describe_metadata_log(cx: &Context<'_>) -> PartitionData {
     let partition = PartitionData::default()
         .with_partition_index(0)
         .with_error_message(None)
-        .with_leader_id(WireBrokerId(leader_id.0))
+        .with_leader_id(leader_id)
         .with_leader_epoch(controller.log().leader().epoch.0);
     let members = match members {
         Ok(members) => members,
@@ -72,7 +72,7 @@ async fn describe_metadata_log(cx: &Context<'_>) -> PartitionData {
         };
         let directory_id = if cx.version() >= FIRST_WITH_DIRECTORIES { directory_id } else { Uuid::nil() };
         let state = ReplicaState::default()
-            .with_replica_id(WireBrokerId(node_id.0))
+            .with_replica_id(node_id)
             .with_replica_directory_id(directory_id)
             .with_log_end_offset(end.0)
             .with_last_fetch_timestamp(caught_up_ms)
@@ -111,7 +111,7 @@ fn nodes(cx: &Context<'_>) -> Vec<Node> {
                 .with_port(u16::try_from(endpoint.port).unwrap_or(0))
         };
         let listeners = broker.endpoints.iter().map(listener).collect();
-        Node::default().with_node_id(WireBrokerId(broker.id.0)).with_listeners(listeners)
+        Node::default().with_node_id(broker.id).with_listeners(listeners)
     };
     image.brokers().map(node).collect()
 }

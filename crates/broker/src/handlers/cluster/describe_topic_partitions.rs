@@ -5,14 +5,12 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
-use chronik_protocol::messages::{
-    BrokerId as WireBrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
-};
+use chronik_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 use chronik_protocol::types::{BrokerId, TopicName};
 
 use super::Context;
 use super::topic_metadata::{fenced_brokers, offline_replicas};
-use crate::handlers::{operations, wire_ids, wire_name};
+use crate::handlers::{operations, wire_name};
 use crate::topics::{META, META_ID, is_internal};
 
 pub(crate) fn handle(cx: &Context<'_>, request: DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
@@ -117,12 +115,12 @@ fn describe_partition(
     DescribeTopicPartitionsResponsePartition::default()
         .with_error_code(if partition.leader < 0 { ErrorCode::LeaderNotAvailable.code() } else { 0 })
         .with_partition_index(index as i32)
-        .with_leader_id(WireBrokerId(partition.leader.0))
+        .with_leader_id(partition.leader)
         .with_leader_epoch(partition.leader_epoch.0)
-        .with_replica_nodes(wire_ids(partition.replicas()))
-        .with_isr_nodes(wire_ids(partition.isr()))
+        .with_replica_nodes(partition.replicas().to_vec())
+        .with_isr_nodes(partition.isr().to_vec())
         .with_offline_replicas(offline_replicas(partition, fenced))
-        .with_eligible_leader_replicas(Some(wire_ids(partition.elr())))
+        .with_eligible_leader_replicas(Some(partition.elr().to_vec()))
         .with_last_known_elr(Some(Vec::new()))
 }
 

@@ -16,7 +16,6 @@ use std::sync::Arc;
 
 use chronik_env::Env;
 use chronik_metadata::Image;
-use chronik_protocol::messages::BrokerId as WireBrokerId;
 use chronik_protocol::types::BrokerId;
 use chronik_quorum::ControllerHandle;
 
@@ -42,8 +41,8 @@ pub(crate) struct Services {
 
 impl Services {
     /// Returns the controller ID to report to clients.
-    fn controller_id(&self, image: &Image) -> WireBrokerId {
-        WireBrokerId(advertised_controller(image, self.controller.controller(), self.settings.node_id()).0)
+    fn controller_id(&self, image: &Image) -> BrokerId {
+        advertised_controller(image, self.controller.controller(), self.settings.node_id())
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use chronik_metadata::Image;
 use chronik_protocol::StrBytes;
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::messages::{BrokerId as WireBrokerId, ProduceResponse, fetch_response, produce_response};
+use chronik_protocol::messages::{ProduceResponse, fetch_response, produce_response};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 
 use super::Context;
@@ -39,7 +39,7 @@ impl LeaderHints {
         error_code: i16,
         (id, name): (TopicId, &str),
         index: PartitionId,
-    ) -> Option<(WireBrokerId, LeaderEpoch)> {
+    ) -> Option<(BrokerId, LeaderEpoch)> {
         let leadership_errors = [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch].map(ErrorCode::code);
         if !leadership_errors.contains(&error_code) {
             return None;
@@ -47,7 +47,7 @@ impl LeaderHints {
         let topic = self.image.topic_by_id(id).or_else(|| self.image.topic(name))?;
         let state = topic.partition(index).filter(|state| state.leader >= 0 && state.leader != self.node_id)?;
         self.leader_ids.insert(state.leader);
-        Some((WireBrokerId(state.leader.0), state.leader_epoch))
+        Some((state.leader, state.leader_epoch))
     }
 
     fn endpoints(self, cx: &Context<'_>) -> impl Iterator<Item = NodeEndpoint> {
@@ -60,8 +60,8 @@ impl LeaderHints {
     }
 }
 
-fn endpoint_fields(node: NodeEndpoint) -> (WireBrokerId, StrBytes, i32, Option<StrBytes>) {
-    (WireBrokerId(node.id.0), text(node.host), node.port.into(), node.rack.map(text))
+fn endpoint_fields(node: NodeEndpoint) -> (BrokerId, StrBytes, i32, Option<StrBytes>) {
+    (node.id, text(node.host), node.port.into(), node.rack.map(text))
 }
 
 pub(super) fn add_to_produce(cx: &Context<'_>, response: &mut ProduceResponse) {

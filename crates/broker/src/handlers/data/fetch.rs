@@ -14,7 +14,7 @@ use chronik_protocol::clean_offset;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::frame::{MAX_PLACEHOLDER_BYTES, placeholder};
 use chronik_protocol::messages::fetch_response::{EpochEndOffset, FetchableTopicResponse, PartitionData};
-use chronik_protocol::messages::{BrokerId as WireBrokerId, FetchRequest, FetchResponse};
+use chronik_protocol::messages::{FetchRequest, FetchResponse};
 use chronik_protocol::types::{BrokerId, DEBUGGING_CONSUMER, LeaderEpoch, Offset, PartitionKey};
 use chronik_replication::{FetchPosition, ReplicaFetch};
 use chronik_security::acl::Operation;
@@ -94,11 +94,11 @@ impl FetchParams {
 /// epoch and are not treated as follower fetches.
 fn follower(request: &FetchRequest) -> Option<(BrokerId, i64)> {
     let state = &request.replica_state;
-    (state.replica_id.0 >= 0).then_some((BrokerId(state.replica_id.0), state.replica_epoch))
+    (state.replica_id >= 0).then_some((state.replica_id, state.replica_epoch))
 }
 
 fn has_debug_replica_id(request: &FetchRequest) -> bool {
-    [request.replica_id, request.replica_state.replica_id].contains(&WireBrokerId(DEBUGGING_CONSUMER.0))
+    [request.replica_id, request.replica_state.replica_id].contains(&DEBUGGING_CONSUMER)
 }
 
 /// Returns whether the request comes from an authorized cluster node that is fetching as a follower or to repair
@@ -478,7 +478,7 @@ impl<'a> FetchContext<'a> {
         let fetch_offset = target.fetch_offset();
         if let Some(nearest) = self.preferred_read_replica(partition, fetch_offset) {
             let data = partition_data(target, &partition.offsets(), self.params.read_committed);
-            let data = data.with_preferred_read_replica(WireBrokerId(nearest.0));
+            let data = data.with_preferred_read_replica(nearest);
             return Ok(PartitionRead { data, sent_offsets: None, in_file: None, traffic: None, end: Offset::MAX });
         }
         let read = |from| read_one(self.cx, partition, target, from, self.params, remaining, is_first);
@@ -686,7 +686,7 @@ fn partition_data(target: &Target, offsets: &Offsets, read_committed: bool) -> P
         .with_last_stable_offset(offsets.high_watermark.0)
         .with_log_start_offset(offsets.log_start.0)
         .with_aborted_transactions(read_committed.then(Vec::new))
-        .with_preferred_read_replica(WireBrokerId(-1))
+        .with_preferred_read_replica(BrokerId::NONE)
         .with_records(Some(Bytes::new()))
 }
 

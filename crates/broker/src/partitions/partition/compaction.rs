@@ -230,7 +230,7 @@ impl Partition {
                 self.fail(&mut state, &e.to_string());
             }
             CompactionError::Corrupt { .. } => {
-                error!(%topic, partition, "the log cannot be compacted while it contains corrupt records: {e}")
+                error!(%topic, %partition, "the log cannot be compacted while it contains corrupt records: {e}")
             }
             CompactionError::Io(_) | CompactionError::Replace(_) => {
                 warn!(%topic, partition, "compaction failed and will be retried: {e}")

@@ -11,7 +11,7 @@ use chronik_protocol::clean_offset;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState};
 use chronik_protocol::messages::fetch_response::PartitionData;
-use chronik_protocol::messages::{BrokerId as WireBrokerId, FetchRequest, FetchResponse};
+use chronik_protocol::messages::{FetchRequest, FetchResponse};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, PartitionKey, TopicId};
 use chronik_replication::{EpochEnd, FetchPosition, FetchReply, LeaderOffsets};
 use tokio::time::Instant;
@@ -181,7 +181,7 @@ impl ReplicaFetchSession {
         let forgotten = forgotten
             .into_iter()
             .map(|(id, partitions)| ForgottenTopic::default().with_topic_id(id).with_partitions(partitions));
-        let replica = ReplicaState::default().with_replica_id(WireBrokerId(broker.0)).with_replica_epoch(broker.1);
+        let replica = ReplicaState::default().with_replica_id(broker.0).with_replica_epoch(broker.1);
         FetchRequest::default()
             .with_replica_state(replica)
             .with_max_wait_ms(max_wait_ms)

@@ -8,6 +8,7 @@ use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_metadata::{Image, Partition};
 use chronik_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use chronik_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId, ElectLeadersRequest, TopicName};
+use chronik_protocol::types::PartitionId;
 use chronik_sim::files::read_files;
 use chronik_sim::script::Brokers;
 
@@ -82,7 +83,7 @@ async fn segments(brokers: &Brokers, node: usize) -> (Vec<String>, Vec<u8>) {
 }
 
 fn partition(image: &Image) -> &Partition {
-    image.topic("t").and_then(|topic| topic.partition(0)).expect("the topic should exist")
+    image.topic("t").and_then(|topic| topic.partition(PartitionId(0))).expect("the topic should exist")
 }
 
 /// Applies each kind of damage to the leader of `t`, either after a clean shutdown of that broker or after all brokers

@@ -56,7 +56,7 @@ async fn assert_intact_without(brokers: &Brokers, bad: usize, expected: Vec<Stri
         until_isr_size(brokers, node, 2).await;
     }
     let image = brokers.with_cluster(|cluster| cluster.controllers()()[0].image()).await;
-    let leader = image.topic("t").expect("the topic should exist").partitions()[0].leader as usize - 1;
+    let leader = image.topic("t").expect("the topic should exist").partitions()[0].leader.0 as usize - 1;
     assert_ne!(leader, bad);
     let mut client = Client::new(brokers.connect(leader).await);
     assert_eq!(client.produce("t", -1, "last").await, (0, expected.len() as i64));

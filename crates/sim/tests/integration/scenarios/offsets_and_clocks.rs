@@ -8,6 +8,7 @@ use chronik_metadata::Image;
 use chronik_protocol::StrBytes;
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use chronik_protocol::messages::{GroupId, ListOffsetsRequest, OffsetFetchRequest, TopicName};
+use chronik_protocol::types::BrokerId;
 use chronik_sim::cluster::{Cluster, Options, name};
 use chronik_sim::script::{Brokers, simulate};
 use tokio::time::{Duration, sleep};
@@ -60,7 +61,7 @@ async fn cut_off(brokers: &Brokers, node: usize, others: [usize; 2]) {
 /// Returns a group that `node` coordinates while all three brokers are running.
 async fn group_of(brokers: &Brokers, node: usize) -> &'static str {
     let image = brokers.with_cluster(move |cluster| cluster.controllers()()[node].image()).await;
-    let is_coordinated = |group: &&str| image.coordinator_of(group) == Some(node as i32 + 1);
+    let is_coordinated = |group: &&str| image.coordinator_of(group) == Some(BrokerId(node as i32 + 1));
     GROUPS.into_iter().find(is_coordinated).expect("each broker should coordinate one of the groups")
 }
 

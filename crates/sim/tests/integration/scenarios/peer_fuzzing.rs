@@ -84,7 +84,7 @@ fn fuzz(script: impl AsyncFn(&mut Peer, usize) + Copy + 'static) {
             let image = brokers.with_cluster(move |cluster| cluster.controllers()()[controller].image()).await;
             let topic_id = image.topic("t").expect("the topic should exist").id;
             let ids = vec![topic_id, topic_id, topic_id, Uuid::nil(), Uuid::from_u128(7)];
-            let numbers = image.brokers().map(|broker| broker.epoch).chain([image.offset()]).collect();
+            let numbers = image.brokers().map(|broker| broker.epoch).chain([image.offset().0]).collect();
             let cluster_id = image.cluster_id().expect("the cluster should have an ID").to_owned();
             let values = Arbitrary { rng: Rng(seed), ids, numbers };
             let mut peer = Peer { brokers, cluster_id, streams: Default::default(), values };
@@ -120,7 +120,7 @@ fn raft_message(rng: &mut Rng, image: &Image, node: usize) -> Vec<u8> {
     let members: Vec<_> = image.quorum().collect();
     let to = members.iter().find(|member| member.node_id == node as i32 + 1).expect("the node is a member").member_id;
     let (kind, from, entries) = (rng.below(19), rng.pick(&members).member_id, rng.below(3));
-    let (term, index) = (image.epoch() as u64 + 1, image.offset() as u64 + 1);
+    let (term, index) = (image.epoch().0 as u64 + 1, image.offset().0 as u64 + 1);
     let mut near = |typical: u64| match rng.below(10) {
         0 => 0,
         1 => *rng.pick(&[1, 1_000_000, i32::MAX as u64, 1 << 32, 1 << 63, u64::MAX]),

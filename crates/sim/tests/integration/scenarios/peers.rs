@@ -7,6 +7,7 @@ use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_metadata::Image;
 use chronik_metadata::record::QuorumMember;
 use chronik_protocol::messages::TopicName;
+use chronik_protocol::types::BrokerId;
 use chronik_sim::cluster::{Cluster, Options, PORT, name};
 use chronik_sim::network_faults::NetworkFaults;
 use chronik_sim::script::{Brokers, simulate};
@@ -66,7 +67,7 @@ async fn request_transfer(brokers: &Brokers, node: usize) {
 
 async fn make_controller(brokers: &Brokers, node: usize) {
     let is_controller = move |cluster: &mut Cluster| {
-        cluster.controllers()().iter().all(|handle| handle.image().controller() == Some(node as i32 + 1))
+        cluster.controllers()().iter().all(|handle| handle.image().controller() == Some(BrokerId(node as i32 + 1)))
     };
     let transferred = async {
         while !brokers.with_cluster(is_controller).await {
@@ -223,7 +224,10 @@ fn unreachable_node_rejoins_and_follows_a_new_controller() {
         until_in_sync(&brokers, node, "t", 2).await;
         // The remaining two nodes are a majority only with the vote of the unreachable node.
         crash(&brokers, controller).await;
-        until(&brokers, node, "a controller is elected", |image| image.controller() == Some(other as i32 + 1)).await;
+        until(&brokers, node, "a controller is elected", |image| {
+            image.controller() == Some(BrokerId(other as i32 + 1))
+        })
+        .await;
         until_fenced(&brokers, node, controller).await;
         create_and_produce(&brokers, "polled", &[other, node]).await;
         clear_faults(&brokers, 0..3).await;
@@ -246,7 +250,7 @@ fn cluster_restarts_while_one_name_does_not_resolve() {
             request_transfer(&brokers, node).await;
             sleep(Duration::from_secs(3)).await;
             until(&brokers, node, "another node is the controller", |image| {
-                image.controller() != Some(node as i32 + 1)
+                image.controller() != Some(BrokerId(node as i32 + 1))
             })
             .await;
             clear_faults(&brokers, 0..3).await;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, Op};
 use chronik_metadata::request::RaiseLeaderEpochs;
 use chronik_protocol::messages::{DeleteTopicsRequest, TopicName};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
 use chronik_sim::standalone::simulate;
 use chronik_sim::threads::{Threaded, on_threads};
 use chronik_storage::checkpoint::RECOVERY_POINT;
@@ -32,8 +33,12 @@ async fn delete_all(client: &mut Client, topics: &[String]) {
 /// Raises the leader epoch of an open partition, and waits until the partition has applied it.
 async fn change_leader_epoch(threaded: &Threaded, client: &mut Client, topic: &str) {
     let topic_id = threaded.broker.image().topic(topic).expect("the topic should exist").id;
-    let request =
-        RaiseLeaderEpochs { broker_id: 1, broker_epoch: None, partitions: vec![(topic_id, 0)], above_epoch: 6 };
+    let request = RaiseLeaderEpochs {
+        broker_id: BrokerId(1),
+        broker_epoch: None,
+        partitions: vec![(topic_id, PartitionId(0))],
+        above_epoch: LeaderEpoch(6),
+    };
     threaded.broker.controller().raise_leader_epochs(request).await.unwrap().unwrap();
     let applied = async {
         while client.end_of_epoch(topic, 7).await.0 != 7 {

@@ -13,6 +13,7 @@ use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, Gate, SimDi
 use chronik_protocol::batch::Compression;
 use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::messages::DescribeLogDirsRequest;
+use chronik_protocol::types::BrokerId;
 use chronik_sim::files::{Files, write_files};
 use chronik_sim::threads::{Threaded, WORKERS, on_threads};
 
@@ -513,7 +514,7 @@ fn node_joins_while_the_workers_and_the_handshake_thread_are_blocked() {
             let second = std::thread::spawn(move || {
                 let join = [("node.id", "2"), ("controller.quorum.bootstrap.servers", &*seed)];
                 on_threads(&disk_with_stores(), &[&security[..], &join].concat(), async |second| {
-                    let is_unfenced = || second.broker.image().broker(2).is_some_and(|broker| !broker.fenced);
+                    let is_unfenced = || second.broker.image().broker(BrokerId(2)).is_some_and(|broker| !broker.fenced);
                     until("the second node is unfenced", is_unfenced).await;
                 });
             });

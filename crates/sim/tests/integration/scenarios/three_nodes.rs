@@ -68,7 +68,7 @@ pub async fn until(brokers: &Brokers, observer: usize, description: &str, condit
 
 /// Waits until the metadata on broker `observer` shows broker `other` as fenced.
 pub async fn until_fenced(brokers: &Brokers, observer: usize, other: usize) {
-    let is_fenced = |image: &Image| image.broker(other as i32 + 1).is_some_and(|broker| broker.fenced);
+    let is_fenced = |image: &Image| image.broker(BrokerId(other as i32 + 1)).is_some_and(|broker| broker.fenced);
     until(brokers, observer, &format!("{} is fenced", name(other)), is_fenced).await;
 }
 

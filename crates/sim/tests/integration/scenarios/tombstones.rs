@@ -52,7 +52,7 @@ async fn read_keys(client: &mut Client) -> Option<Vec<String>> {
             keys.push(format!("{prefix}{}", String::from_utf8_lossy(record.key.unwrap_or_default())));
         })
         .expect("the batch should decode");
-        offset = header.next_offset();
+        offset = header.next_offset().0;
     }
 }
 

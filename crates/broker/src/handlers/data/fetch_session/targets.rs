@@ -220,7 +220,7 @@ fn requested_targets(request: &FetchRequest) -> impl Iterator<Item = Target> {
                 index: PartitionId(partition.partition),
             },
             name: name.clone(),
-            request: partition.clone().with_unknown_tagged_fields(BTreeMap::new()),
+            request: partition.clone(),
             last_sent: NO_OFFSETS_SENT,
             watch: None,
             progress: None,
