@@ -127,11 +127,17 @@ fn format_text(recovery: &RecoveryReport, is_recovered: bool) -> String {
 
 #[cfg(test)]
 mod tests {
+    use chronik_protocol::types::PartitionId;
+
     use super::*;
 
     #[test]
     fn leaderless_partitions_are_grouped_by_remedy() {
-        let lost = |(partition, has_replica)| LeaderlessPartition { topic: "t".to_owned(), partition, has_replica };
+        let lost = |(index, has_replica)| LeaderlessPartition {
+            topic: "t".to_owned(),
+            partition: PartitionId(index),
+            has_replica,
+        };
         assert!(format_leaderless(&[]).starts_with("Every partition"));
         let some: Vec<_> = [(0, true), (1, false), (2, true)].map(lost).into();
         let text = format_leaderless(&some);

@@ -6,7 +6,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use chronik_client::FetchedRecord;
 use chronik_protocol::records::Record;
-use chronik_protocol::types::Offset;
 use serde_json::{Map, Value, json};
 
 /// A parsed `--format` string.
@@ -204,6 +203,7 @@ fn to_json_base64(field: Option<&[u8]>) -> Value {
 mod tests {
     use bytes::Bytes;
     use chronik_protocol::records::RecordHeader;
+    use chronik_protocol::types::Offset;
 
     use super::*;
 

@@ -12,6 +12,7 @@ use chronik_env::sync_timer::SyncTimer;
 use chronik_env::task::{Job, Pool};
 use chronik_metadata::request::DiskState;
 use chronik_protocol::Uuid;
+use chronik_protocol::types::BrokerId;
 use chronik_storage::LastShutdown;
 use chronik_storage::partition_metadata::{decode_id, encode_id};
 use tokio::sync::watch;

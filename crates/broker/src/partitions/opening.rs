@@ -169,8 +169,8 @@ pub(super) fn report_recovery(topic: &TopicName, partition: PartitionId, recover
     }
     for range in &recovery.corrupt_ranges {
         error!(
-            topic = %topic, %partition, segment = %range.segment, from_offset = %range.from_offset, to_offset = %range.to_offset,
-            from_position = range.from_position, to_position = range.to_position,
+            topic = %topic, %partition, segment = %range.segment, from_offset = %range.from_offset,
+            to_offset = %range.to_offset, from_position = range.from_position, to_position = range.to_position,
                 "found corrupt or missing records; this range is not served unless it is repaired from another \
                  replica, and the rest of the log remains readable"
         );

@@ -103,7 +103,8 @@ impl Partition {
         self.checkpoints.set_first_dirty_offset(topic.as_str(), partition, first_dirty_offset);
         (state.cleaner.checked_below, state.cleaner.next_expiry_ms) = (removal_offset, next_expiry_ms);
         if bytes_before > 0 {
-            info!(%topic, %partition, bytes_before, bytes_after, %first_dirty_offset, %removal_offset, "compacted the log");
+            info!(%topic, %partition, bytes_before, bytes_after, %first_dirty_offset, %removal_offset,
+                "compacted the log");
         }
     }
 

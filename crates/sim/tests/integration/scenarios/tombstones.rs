@@ -41,7 +41,7 @@ async fn put(client: &mut Client, key: &str, value: Option<&str>) {
 async fn read_keys(client: &mut Client) -> Option<Vec<String>> {
     let (mut keys, mut offset) = (Vec::new(), 0);
     loop {
-        let request = fetch_request("t", offset, 0).with_replica_id(BrokerId(DEBUGGING_CONSUMER));
+        let request = fetch_request("t", offset, 0).with_replica_id(DEBUGGING_CONSUMER);
         let response = client.call(&request, 11).await;
         let data = Some(&response.responses[0].partitions[0]).filter(|data| data.error_code == 0)?;
         let batches = data.records.as_deref().unwrap_or_default();
