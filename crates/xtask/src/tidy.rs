@@ -69,6 +69,9 @@ const BANNED: &[&str] = &[
 /// The crate that builds the `chronik` binary. It may call the OS directly, because it reads files and environment
 /// variables before the I/O abstraction `Env` exists.
 const COMPOSITION_ROOT: &str = "chronik";
+/// The only file of the broker that may match on the API of a request, because it runs before dispatch. Any other rule
+/// for an API belongs in its definition (decision 0053).
+const SASL_EXCHANGE: &str = "crates/broker/src/network/authentication/sasl.rs";
 const MAX_LINES: usize = 800;
 /// The `max_width` of `rustfmt.toml`, which rustfmt does not apply to comments.
 const MAX_COMMENT_WIDTH: usize = 120;
@@ -218,6 +221,9 @@ fn check_file(path: &Path, problems: &mut Vec<String>) -> Result<(), Failed> {
     let production_code = text.split("\n#[cfg(test)]").next().unwrap_or_default();
     for (number, line) in production_code.lines().enumerate() {
         let code = line.split("//").next().unwrap_or_default();
+        if name == "broker" && relative != Path::new(SASL_EXCHANGE) && names_request_variant(code) {
+            problems.push(format!("{}:{}: move this rule into the API's define_api!", relative.display(), number + 1));
+        }
         for call in BANNED.iter().filter(|call| code.contains(**call) && !is_tokio_time(call, &text)) {
             problems.push(format!(
                 "{}:{} uses {call}, which is allowed only in the env crate",
@@ -227,6 +233,10 @@ fn check_file(path: &Path, problems: &mut Vec<String>) -> Result<(), Failed> {
         }
     }
     Ok(())
+}
+
+fn names_request_variant(code: &str) -> bool {
+    code.split("RequestBody::").skip(1).any(|rest| !rest.starts_with('$'))
 }
 
 fn check_comment_width(problems: &mut Vec<String>) -> Result<(), Failed> {
@@ -270,6 +280,13 @@ mod tests {
         let comment = |width: usize| format!("  // {}", "µ".repeat(width - 5));
         assert!(!is_overlong_comment(&comment(MAX_COMMENT_WIDTH)));
         assert!(is_overlong_comment(&comment(MAX_COMMENT_WIDTH + 1)));
+    }
+
+    #[test]
+    fn only_generated_code_may_match_on_the_api_of_a_request() {
+        assert!(names_request_variant("matches!(body, RequestBody::Fetch(_))"));
+        assert!(names_request_variant("use RequestBody::*;"));
+        assert!(!names_request_variant("$(RequestBody::$name(request) => 0,)*"));
     }
 
     #[test]

@@ -51,7 +51,7 @@ pub(super) fn try_encode<M: Encodable>(message: &M, version: i16) -> Encoded {
 }
 
 macro_rules! bodies {
-    ($($name:ident)*) => {
+    ($($name:ident($request:ident) $versions:expr,)*) => {
         fn encode(body: &RequestBody, version: i16) -> Encoded {
             match body { $(RequestBody::$name(request) => try_encode(request, version),)* }
         }
@@ -63,18 +63,7 @@ macro_rules! bodies {
     };
 }
 
-bodies! {
-    Produce Fetch ListOffsets Metadata FindCoordinator ApiVersions CreateTopics DeleteTopics DeleteRecords InitProducerId OffsetForLeaderEpoch
-    DescribeConfigs CreatePartitions DescribeCluster DescribeTopicPartitions
-    SaslHandshake SaslAuthenticate AlterUserScramCredentials
-    CreateDelegationToken RenewDelegationToken ExpireDelegationToken DescribeDelegationToken
-    OffsetCommit OffsetFetch JoinGroup Heartbeat LeaveGroup SyncGroup DescribeGroups ListGroups
-    AlterConfigs AlterReplicaLogDirs DescribeLogDirs DeleteGroups ElectLeaders IncrementalAlterConfigs AlterPartitionReassignments
-    ListPartitionReassignments OffsetDelete DescribeQuorum DescribeProducers UnregisterBroker
-    ConsumerGroupHeartbeat ConsumerGroupDescribe ListConfigResources
-    DescribeClientQuotas AlterClientQuotas UpdateFeatures
-    DescribeAcls CreateAcls DeleteAcls DescribeUserScramCredentials ListTransactions
-}
+chronik_protocol::with_apis!(bodies);
 
 fn quota_entry() -> alter_client_quotas_request::EntryData {
     alter_client_quotas_request::EntryData::default()

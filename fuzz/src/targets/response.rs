@@ -41,7 +41,7 @@ where
 }
 
 macro_rules! responses {
-    ($($request:ident)*) => {
+    ($($name:ident($request:ident) $versions:expr,)*) => {
         pub(super) fn run(input: &[u8]) {
             let ([selector], frame) = split_control(input);
             let versions = request::versions();
@@ -49,7 +49,7 @@ macro_rules! responses {
             let frame = Bytes::copy_from_slice(frame);
             match key {
                 $(<$request as Request>::KEY => check::<$request>(frame, version),)*
-                _ => unreachable!("API key {key} is in the API table but missing from the responses! list"),
+                _ => unreachable!("API key {key} is not supported"),
             }
         }
 
@@ -59,19 +59,7 @@ macro_rules! responses {
     };
 }
 
-responses! {
-    ProduceRequest FetchRequest ListOffsetsRequest MetadataRequest FindCoordinatorRequest ApiVersionsRequest CreateTopicsRequest
-    DeleteTopicsRequest DeleteRecordsRequest InitProducerIdRequest OffsetForLeaderEpochRequest DescribeConfigsRequest CreatePartitionsRequest
-    DescribeClusterRequest DescribeTopicPartitionsRequest
-    OffsetCommitRequest OffsetFetchRequest JoinGroupRequest HeartbeatRequest LeaveGroupRequest SyncGroupRequest DescribeGroupsRequest
-    ListGroupsRequest AlterConfigsRequest AlterReplicaLogDirsRequest DescribeLogDirsRequest DeleteGroupsRequest ElectLeadersRequest IncrementalAlterConfigsRequest
-    AlterPartitionReassignmentsRequest ListPartitionReassignmentsRequest OffsetDeleteRequest DescribeQuorumRequest DescribeProducersRequest UnregisterBrokerRequest
-    DescribeClientQuotasRequest AlterClientQuotasRequest UpdateFeaturesRequest
-    ConsumerGroupHeartbeatRequest ConsumerGroupDescribeRequest ListConfigResourcesRequest
-    DescribeAclsRequest CreateAclsRequest DeleteAclsRequest DescribeUserScramCredentialsRequest ListTransactionsRequest
-    SaslHandshakeRequest SaslAuthenticateRequest AlterUserScramCredentialsRequest
-    CreateDelegationTokenRequest RenewDelegationTokenRequest ExpireDelegationTokenRequest DescribeDelegationTokenRequest
-}
+chronik_protocol::with_apis!(responses);
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let versions = request::versions().into_iter().enumerate();

@@ -1,12 +1,11 @@
 //! Dispatches decoded requests to their handlers and encodes the responses.
 //!
-//! Policy that applies to every API lives here: authorization, audit logging, quotas and request metrics. Handlers are
-//! plain functions that take the latest version of a request and return the latest version of its response.
+//! This module applies each API's [`Handler`] definition: its cost, read policy, guard, audit and throttling. It knows
+//! no individual API.
 
-mod audited;
-mod cost;
 mod outgoing;
 
+use std::borrow::BorrowMut;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,14 +18,15 @@ use chronik_metadata::Image;
 use chronik_protocol::Encodable;
 use chronik_protocol::api::{self, RequestBody};
 use chronik_protocol::frame::{self, RequestHeader};
-use chronik_protocol::peer;
+use chronik_protocol::{messages, peer};
 use chronik_quorum::ControllerHandle;
 use tokio::time::Instant;
 use tracing::error;
 
 pub(crate) use self::outgoing::Outgoing;
 use crate::audit::Audit;
-use crate::authorization::{Access, guards};
+use crate::authorization::Access;
+use crate::handlers::definition::{Handler, Outcome, Output, Reads, authorize, policy};
 use crate::handlers::{Meter, RequestContext, Throttled, Timed, admin, cluster, data, group};
 use crate::metrics::Metrics;
 use crate::offload::offload_if_many;
@@ -81,34 +81,17 @@ pub(crate) struct Api {
     pub(crate) metrics: Arc<Metrics>,
 }
 
-/// Authorizes `$request`, runs the handler on the authorized part, and encodes the response, including the errors for
-/// denied resources. `$cx` is bound to the handler's request context over `$services`.
-macro_rules! allowed {
-    ($call:ident, $services:expr, |$cx:pat_param, $request:ident| $handled:expr) => {
-        match guards::guard($call.access.as_ref(), $request) {
-            Ok(guards::Allowed { request: $request, permit, complete }) => {
-                let $cx = &$call.handler_context($services, &permit);
-                let mut response = $handled;
-                complete(&mut response);
-                $call.encode(response)
+macro_rules! families {
+    ($($family:ident)*) => { $(
+        impl AsRef<$family::Services> for Api {
+            fn as_ref(&self) -> &$family::Services {
+                &self.$family
             }
-            Err(response) => $call.encode(response),
         }
-    };
+    )* };
 }
 
-/// Authorizes and handles a request, as the `allowed!` macro does, and also records its changes in the audit log. Used
-/// for requests that modify state.
-macro_rules! audited {
-    ($call:ident, $services:expr, |$cx:ident, $request:ident| $handled:expr) => {
-        allowed!($call, $services, |$cx, $request| {
-            match audited::audited($call.access.as_ref(), $request, |$request| $handled).await {
-                Ok(response) => response,
-                Err(reason) => return Reply::Close(reason),
-            }
-        })
-    };
-}
+families!(data group cluster admin);
 
 /// Per-request state that does not depend on the handler: the connection, the header, the ACLs and the quota meter.
 struct ApiCall {
@@ -119,11 +102,6 @@ struct ApiCall {
 }
 
 impl ApiCall {
-    /// Returns the context for a handler. The `Permit` parameter proves that the request has passed its ACL checks.
-    fn handler_context<'a, B>(&'a self, broker: &'a B, _: &guards::Permit) -> RequestContext<'a, B> {
-        self.context(broker)
-    }
-
     fn context<'a, B>(&'a self, broker: &'a B) -> RequestContext<'a, B> {
         RequestContext {
             broker,
@@ -134,15 +112,20 @@ impl ApiCall {
         }
     }
 
-    fn encode<R: Encodable + Throttled>(&self, response: R) -> Reply {
-        self.encode_with_files(response, VecDeque::new())
-    }
-
-    /// Sets the throttle time and encodes the response. `files` are the file ranges that fill the frame's holes
-    /// (placeholders for record data), in order.
-    fn encode_with_files<R: Encodable + Throttled>(&self, mut response: R, files: VecDeque<FileSlice>) -> Reply {
-        response.set_throttle_time_ms(self.context(&()).charge_time());
-        frame(self.header.api_key, self.header.api_version, self.header.correlation_id, &response, files)
+    /// Charges the request's thread time to the client's quota, sets the throttle time and encodes the response.
+    fn reply<R: Throttled>(&self, outcome: Outcome<impl Encodable + BorrowMut<R::Response>>) -> Reply {
+        let RequestHeader { api_key, api_version, correlation_id, .. } = self.header;
+        match outcome {
+            Outcome::Response(mut response, files) => {
+                R::set_throttle_time_ms(response.borrow_mut(), self.context(&()).charge_time());
+                frame(api_key, api_version, correlation_id, &response, files)
+            }
+            Outcome::NoResponse => {
+                self.context(&()).charge_time();
+                Reply::NoResponse
+            }
+            Outcome::Close(reason) => Reply::Close(reason),
+        }
     }
 }
 
@@ -161,16 +144,13 @@ impl Api {
     ) -> BoxFuture<'static, HandledRequest> {
         let start = Instant::now();
         let image = self.image();
-        let (quotas, items) = (image.quotas().clone(), cost::items(&body, &image));
-        // Follower fetches are exempt from client quotas, because a throttled follower would delay producers.
-        let is_follower_fetch =
-            || matches!(&body, RequestBody::Fetch(fetch) if data::fetch::is_from_follower(&self.data, &origin, fetch));
-        let meter = (!quotas.is_empty() && !is_follower_fetch())
+        let (quotas, items) = (image.quotas().clone(), cost(&body, &image));
+        let meter = (!quotas.is_empty() && self.is_throttled(&origin, &body))
             .then(|| Arc::new(Meter::new(quotas, self.quotas.clone(), self.clock.clone())));
         let mut call = ApiCall { origin, header, access: None, meter: meter.clone() };
         let work = async move {
             offload_if_many(&self.cluster.env, items).await;
-            let reply = match self.catch_up(&body).await {
+            let reply = match self.catch_up(call.header.api_key).await {
                 Ok(()) => {
                     // The metadata image is taken only after catching up with the quorum (`metadata.read.quorum`), so
                     // that the request is authorized against up-to-date ACLs.
@@ -193,8 +173,9 @@ impl Api {
 
     /// If `metadata.read.quorum` is enabled and the request reads metadata, waits until the local image contains every
     /// change that was acknowledged before the request arrived.
-    async fn catch_up(&self, body: &RequestBody) -> Result<(), String> {
-        if !reads_metadata(body) || !self.cluster.settings.config().metadata_read_quorum {
+    async fn catch_up(&self, api_key: i16) -> Result<(), String> {
+        let reads_metadata = policy(api_key).is_some_and(|policy| policy.reads == Reads::Quorum);
+        if !reads_metadata || !self.cluster.settings.config().metadata_read_quorum {
             return Ok(());
         }
         let caught_up = self.controller.catch_up().await;
@@ -202,222 +183,36 @@ impl Api {
             format!("cannot confirm with the controller that this broker's cluster metadata is up to date: {error}")
         })
     }
+}
 
-    async fn dispatch(&self, call: &ApiCall, body: RequestBody) -> Reply {
-        let Api { data, group, cluster, admin, .. } = self;
-        match body {
-            RequestBody::Produce(mut request) => {
-                let (permit, denied) = guards::guard_produce(call.access.as_ref(), &mut request);
-                let data = &call.handler_context(data, &permit);
-                match data::produce::handle(data, request).await {
-                    data::produce::ProduceReply::Response(mut response) => {
-                        response.responses.extend(denied);
-                        call.encode(response)
+macro_rules! dispatch {
+    ($($name:ident($request:ident) $versions:expr,)*) => {
+        fn cost(body: &RequestBody, image: &Image) -> usize {
+            match body { $(RequestBody::$name(request) => messages::$request::COST(request, image),)* }
+        }
+
+        impl Api {
+            fn is_throttled(&self, origin: &Origin, body: &RequestBody) -> bool {
+                match body { $(RequestBody::$name(request) => {
+                    messages::$request::THROTTLING.applies(self.as_ref(), origin, request)
+                })* }
+            }
+
+            async fn dispatch(&self, call: &ApiCall, body: RequestBody) -> Reply {
+                match body { $(RequestBody::$name(request) => match authorize(request, call.access.as_ref()) {
+                    Ok((permit, finisher)) => {
+                        let cx = call.context(self.as_ref());
+                        let output = messages::$request::handle(&cx, permit).await;
+                        call.reply::<messages::$request>(output.finish(finisher))
                     }
-                    // With `acks=0` there is no response, so closing the connection is the only way to report the
-                    // error.
-                    data::produce::ProduceReply::NoResponse if !denied.is_empty() => {
-                        let reason =
-                            "produce request with acks=0 rejected: unknown topic or topic authorization failed";
-                        Reply::Close(reason.to_owned())
-                    }
-                    data::produce::ProduceReply::NoResponse => {
-                        data.charge_time();
-                        Reply::NoResponse
-                    }
-                    data::produce::ProduceReply::Close(reason) => Reply::Close(reason),
-                }
-            }
-            RequestBody::Fetch(request) => {
-                let (response, files) =
-                    data::fetch::handle(&call.handler_context(data, &guards::guard_fetch(&request)), request).await;
-                call.encode_with_files(response, files)
-            }
-            RequestBody::ListOffsets(request) => {
-                allowed!(call, data, |cx, request| data::list_offsets::handle(cx, request).await)
-            }
-            RequestBody::OffsetForLeaderEpoch(request) => {
-                allowed!(call, data, |cx, request| data::offset_for_leader_epoch::handle(cx, request).await)
-            }
-            RequestBody::DeleteRecords(request) => {
-                audited!(call, data, |cx, request| data::delete_records::handle(cx, request))
-            }
-            RequestBody::InitProducerId(request) => {
-                allowed!(call, data, |cx, request| data::init_producer_id::handle(cx, request).await)
-            }
-            RequestBody::Metadata(mut request) => {
-                cluster::metadata::normalize_topic_list(&mut request, call.header.api_version);
-                match guards::guard_metadata(call.access.as_ref(), &mut request) {
-                    (permit, None) => {
-                        call.encode(cluster::metadata::handle(&call.handler_context(cluster, &permit), request).await)
-                    }
-                    (permit, Some(complete)) => {
-                        let mut response = cluster::metadata::handle(&call.handler_context(cluster, &permit), request)
-                            .await
-                            .into_response();
-                        complete(&mut response);
-                        call.encode(response)
-                    }
-                }
-            }
-            RequestBody::JoinGroup(request) => {
-                allowed!(call, group, |cx, request| group::join_group::handle(cx, request).await)
-            }
-            RequestBody::SyncGroup(request) => {
-                allowed!(call, group, |cx, request| group::sync_group::handle(cx, request).await)
-            }
-            RequestBody::Heartbeat(request) => {
-                allowed!(call, group, |cx, request| group::heartbeat::handle(cx, request).await)
-            }
-            RequestBody::LeaveGroup(request) => {
-                allowed!(call, group, |cx, request| group::leave_group::handle(cx, request).await)
-            }
-            RequestBody::OffsetCommit(request) => {
-                allowed!(call, group, |cx, request| group::offset_commit::handle(cx, request).await)
-            }
-            RequestBody::OffsetFetch(request) => {
-                allowed!(call, group, |cx, request| group::offset_fetch::handle(cx, request).await)
-            }
-            RequestBody::OffsetDelete(request) => {
-                audited!(call, group, |cx, request| group::offset_delete::handle(cx, request))
-            }
-            RequestBody::DescribeGroups(request) => {
-                allowed!(call, group, |cx, request| group::describe_groups::handle(cx, request))
-            }
-            RequestBody::ListGroups(request) => {
-                allowed!(call, group, |cx, request| group::list_groups::handle(cx, request))
-            }
-            RequestBody::ConsumerGroupHeartbeat(request) => {
-                allowed!(call, group, |cx, request| group::consumer_group_heartbeat::handle(cx, request).await)
-            }
-            RequestBody::ConsumerGroupDescribe(request) => {
-                allowed!(call, group, |cx, request| group::consumer_group_describe::handle(cx, request))
-            }
-            RequestBody::DeleteGroups(request) => {
-                audited!(call, group, |cx, request| group::delete_groups::handle(cx, request))
-            }
-            RequestBody::FindCoordinator(request) => {
-                allowed!(call, cluster, |cx, request| cluster::find_coordinator::handle(cx, request))
-            }
-            // The network layer handles SASL requests that are part of an authentication exchange. Any that get here
-            // are out of sequence.
-            RequestBody::SaslHandshake(_) => respond(&call.header, &cluster::sasl::handshake()),
-            RequestBody::SaslAuthenticate(_) => respond(&call.header, &cluster::sasl::authenticate()),
-            RequestBody::ApiVersions(request) => {
-                allowed!(call, cluster, |cx, request| cluster::api_versions::handle(cx, request))
-            }
-            RequestBody::DescribeCluster(request) => {
-                allowed!(call, cluster, |cx, request| cluster::describe_cluster::handle(cx, request))
-            }
-            RequestBody::DescribeTopicPartitions(request) => {
-                allowed!(call, cluster, |cx, request| cluster::describe_topic_partitions::handle(cx, request))
-            }
-            RequestBody::CreateTopics(request) => {
-                audited!(call, admin, |cx, request| admin::create_topics::handle(cx, request))
-            }
-            RequestBody::DeleteTopics(request) => {
-                audited!(call, admin, |cx, request| admin::delete_topics::handle(cx, request))
-            }
-            RequestBody::CreatePartitions(request) => {
-                audited!(call, admin, |cx, request| admin::create_partitions::handle(cx, request))
-            }
-            RequestBody::AlterConfigs(request) => {
-                audited!(call, admin, |cx, request| admin::alter_configs::handle(cx, request))
-            }
-            RequestBody::IncrementalAlterConfigs(request) => {
-                audited!(call, admin, |cx, request| admin::incremental_alter_configs::handle(cx, request))
-            }
-            RequestBody::AlterReplicaLogDirs(request) => {
-                allowed!(call, admin, |cx, request| admin::alter_replica_log_dirs::handle(cx, request))
-            }
-            RequestBody::DescribeLogDirs(request) => {
-                allowed!(call, admin, |cx, request| admin::describe_log_dirs::handle(cx, request).await)
-            }
-            RequestBody::DescribeProducers(request) => {
-                allowed!(call, admin, |cx, request| admin::describe_producers::handle(cx, request).await)
-            }
-            RequestBody::ElectLeaders(request) => {
-                audited!(call, admin, |cx, request| admin::elect_leaders::handle(cx, request))
-            }
-            RequestBody::AlterPartitionReassignments(request) => {
-                audited!(call, admin, |cx, request| admin::partition_reassignments::alter(cx, request))
-            }
-            RequestBody::ListPartitionReassignments(request) => {
-                allowed!(call, admin, |cx, request| admin::partition_reassignments::list(cx, request))
-            }
-            RequestBody::DescribeClientQuotas(request) => {
-                allowed!(call, admin, |cx, request| admin::client_quotas::describe(cx, request))
-            }
-            RequestBody::AlterClientQuotas(request) => {
-                audited!(call, admin, |cx, request| admin::client_quotas::alter(cx, request))
-            }
-            RequestBody::UnregisterBroker(request) => {
-                audited!(call, admin, |cx, request| admin::unregister_broker::handle(cx, request))
-            }
-            RequestBody::UpdateFeatures(request) => {
-                audited!(call, admin, |cx, request| admin::update_features::handle(cx, request))
-            }
-            RequestBody::DescribeQuorum(request) => {
-                allowed!(call, cluster, |cx, request| cluster::describe_quorum::handle(cx, request).await)
-            }
-            RequestBody::ListConfigResources(request) => {
-                allowed!(call, admin, |cx, request| admin::list_config_resources::handle(cx, request))
-            }
-            RequestBody::DescribeConfigs(request) => {
-                allowed!(call, admin, |cx, request| admin::describe_configs::handle(cx, request))
-            }
-            RequestBody::DescribeAcls(request) => {
-                allowed!(call, admin, |cx, request| admin::acls::describe(cx, request))
-            }
-            RequestBody::CreateAcls(request) => audited!(call, admin, |cx, request| admin::acls::create(cx, request)),
-            RequestBody::DeleteAcls(request) => audited!(call, admin, |cx, request| admin::acls::delete(cx, request)),
-            RequestBody::CreateDelegationToken(request) => {
-                audited!(call, admin, |cx, request| admin::delegation_tokens::create(cx, request))
-            }
-            RequestBody::RenewDelegationToken(request) => {
-                audited!(call, admin, |cx, request| admin::delegation_tokens::renew(cx, request))
-            }
-            RequestBody::ExpireDelegationToken(request) => {
-                audited!(call, admin, |cx, request| admin::delegation_tokens::expire(cx, request))
-            }
-            RequestBody::DescribeDelegationToken(request) => {
-                allowed!(call, admin, |cx, request| admin::delegation_tokens::describe(cx, request))
-            }
-            RequestBody::DescribeUserScramCredentials(request) => {
-                allowed!(call, admin, |cx, request| admin::user_scram_credentials::describe(cx, request))
-            }
-            RequestBody::AlterUserScramCredentials(request) => {
-                audited!(call, admin, |cx, request| admin::user_scram_credentials::alter(cx, request))
-            }
-            RequestBody::ListTransactions(request) => {
-                allowed!(call, admin, |_, request| admin::list_transactions::handle(request))
+                    Err(outcome) => call.reply::<messages::$request>(outcome),
+                },)* }
             }
         }
-    }
+    };
 }
 
-/// Returns whether the request reads cluster metadata. With `metadata.read.quorum=true`, such a request first confirms
-/// with a majority of voters that this node's metadata is up to date.
-fn reads_metadata(body: &RequestBody) -> bool {
-    matches!(
-        body,
-        RequestBody::Metadata(_)
-            | RequestBody::FindCoordinator(_)
-            | RequestBody::OffsetFetch(_)
-            | RequestBody::ListGroups(_)
-            | RequestBody::DescribeGroups(_)
-            | RequestBody::ConsumerGroupDescribe(_)
-            | RequestBody::DescribeCluster(_)
-            | RequestBody::DescribeTopicPartitions(_)
-            | RequestBody::DescribeConfigs(_)
-            | RequestBody::DescribeClientQuotas(_)
-            | RequestBody::DescribeAcls(_)
-            | RequestBody::DescribeDelegationToken(_)
-            | RequestBody::DescribeUserScramCredentials(_)
-            | RequestBody::ListConfigResources(_)
-            | RequestBody::ListPartitionReassignments(_)
-    )
-}
+chronik_protocol::with_apis!(dispatch);
 
 /// Encodes the response to a request that bypasses authorization and the API handlers, such as a SASL request.
 pub(crate) fn respond<R: Encodable>(header: &RequestHeader, response: &R) -> Reply {

@@ -1,6 +1,6 @@
 //! Authorization: decides what an authenticated principal may do, and which connections are cluster nodes.
 //!
-//! `guards` lists the permissions that each API needs, and `access` checks them against the ACLs.
+//! `guards` has the building blocks for the guard of each API, and `access` checks operations against the ACLs.
 
 mod access;
 pub(crate) mod guards;

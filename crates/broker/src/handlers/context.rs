@@ -20,7 +20,7 @@ pub(crate) struct RequestContext<'a, B> {
     pub(crate) header: &'a RequestHeader,
     /// The principal's permissions, or `None` if no authorizer is configured.
     pub(crate) access: Option<&'a Arc<Access>>,
-    /// The quota meter, or `None` if no client quota is configured or the request is a follower fetch.
+    /// The quota meter, or `None` if no client quota is configured or the request is exempt from quotas.
     pub(crate) meter: Option<&'a Arc<Meter>>,
 }
 

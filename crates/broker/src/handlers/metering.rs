@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use chronik_env::clock::Clock;
 use chronik_metadata::image::Quotas;
 use chronik_protocol::messages::*;
+use chronik_protocol::request::Request;
 use tokio::time::Instant;
 
 use super::context::RequestContext;
@@ -17,41 +18,34 @@ use crate::quotas::{ClientQuotas, QuotaClient, QuotaType};
 /// Converts nanoseconds of thread time to the unit of the request quota: percent of one thread for one second.
 const PERCENT_PER_NANOSECOND: f64 = 100.0 / 1e9;
 
-/// A response with a `throttle_time_ms` field, which reports how long the broker will stop reading from the connection
+/// The request of a supported API, whose response can report how long the broker will stop reading from the connection
 /// (KIP-219).
-pub(crate) trait Throttled {
-    fn set_throttle_time_ms(&mut self, throttle_ms: i32);
+#[diagnostic::on_unimplemented(message = "`{Self}` is not listed in `with_apis!`")]
+pub(crate) trait Throttled: Request {
+    fn set_throttle_time_ms(response: &mut Self::Response, throttle_ms: i32);
 }
 
+/// The fallback for a response without a `throttle_time_ms` field, whose connection is still throttled. If a response
+/// has the field, its inherent method takes precedence.
+trait WithoutThrottleTime: Sized {
+    fn with_throttle_time_ms(self, _: i32) -> Self {
+        self
+    }
+}
+
+impl<R> WithoutThrottleTime for R {}
+
 macro_rules! throttled {
-    ($($response:ident)*) => { $(
-        impl Throttled for $response {
-            fn set_throttle_time_ms(&mut self, throttle_ms: i32) {
-                self.throttle_time_ms = throttle_ms;
+    ($($name:ident($request:ident) $versions:expr,)*) => { $(
+        impl Throttled for $request {
+            fn set_throttle_time_ms(response: &mut Self::Response, throttle_ms: i32) {
+                *response = std::mem::take(response).with_throttle_time_ms(throttle_ms);
             }
         }
     )* };
 }
 
-throttled! {
-    ProduceResponse FetchResponse ListOffsetsResponse MetadataResponse OffsetCommitResponse OffsetFetchResponse
-    FindCoordinatorResponse JoinGroupResponse HeartbeatResponse LeaveGroupResponse SyncGroupResponse DescribeGroupsResponse
-    ListGroupsResponse ApiVersionsResponse CreateTopicsResponse DeleteTopicsResponse DeleteRecordsResponse
-    InitProducerIdResponse OffsetForLeaderEpochResponse DescribeConfigsResponse AlterConfigsResponse DescribeLogDirsResponse
-    CreatePartitionsResponse DeleteGroupsResponse ElectLeadersResponse IncrementalAlterConfigsResponse
-    AlterPartitionReassignmentsResponse ListPartitionReassignmentsResponse OffsetDeleteResponse
-    ConsumerGroupHeartbeatResponse ConsumerGroupDescribeResponse ListConfigResourcesResponse
-    DescribeClientQuotasResponse AlterClientQuotasResponse DescribeClusterResponse DescribeProducersResponse
-    AlterReplicaLogDirsResponse UnregisterBrokerResponse UpdateFeaturesResponse DescribeTopicPartitionsResponse DescribeAclsResponse
-    CreateAclsResponse DeleteAclsResponse AlterUserScramCredentialsResponse
-    DescribeUserScramCredentialsResponse ListTransactionsResponse
-    CreateDelegationTokenResponse RenewDelegationTokenResponse ExpireDelegationTokenResponse DescribeDelegationTokenResponse
-}
-
-impl Throttled for DescribeQuorumResponse {
-    /// Does nothing, because this response has no throttle time field. The connection is still throttled.
-    fn set_throttle_time_ms(&mut self, _: i32) {}
-}
+chronik_protocol::with_apis!(throttled);
 
 /// The quota accounting for one request: the thread time used so far and the throttle time to apply.
 pub(crate) struct Meter {
@@ -173,5 +167,17 @@ impl<B> RequestContext<'_, B> {
             percent,
         ));
         i32::try_from(meter.throttle_ms()).unwrap_or(i32::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_throttle_time_is_set_if_the_response_has_the_field() {
+        let mut response = FetchResponse::default().with_session_id(3);
+        FetchRequest::set_throttle_time_ms(&mut response, 7);
+        assert_eq!((response.throttle_time_ms, response.session_id), (7, 3));
     }
 }

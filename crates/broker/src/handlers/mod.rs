@@ -1,15 +1,22 @@
 //! Request handlers, with one module per API and one directory per API family.
 //!
 //! A handler takes the latest version of a request and returns the latest version of the response. It never uses
-//! sockets, and it accesses the broker only through its family's `Services`.
+//! sockets, and it accesses the broker only through its family's `Services`. Handlers are private, and the dispatcher
+//! reaches each through the [`definition`] next to it.
+
+#![allow(clippy::result_large_err, reason = "the error of a guard is a response, which is returned once per request")]
 
 pub(crate) mod admin;
+mod audited;
 pub(crate) mod cluster;
 mod context;
+mod cost;
 pub(crate) mod data;
+pub(crate) mod definition;
 pub(crate) mod group;
 mod metering;
 mod operations;
+mod prelude;
 
 use chronik_metadata::request::{NewTopic, TopicDefaults};
 use chronik_protocol::StrBytes;

@@ -18,7 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_env::block::BlockPool;
 use chronik_env::net::Stream;
-use chronik_protocol::api::{Scheduling, by_key};
+use chronik_protocol::api::by_key;
 use chronik_protocol::frame::{self, Frame, FrameError};
 use chronik_protocol::peer::{self, PeerError, PeerRequest};
 use chronik_tls::{ClientChain, linger};
@@ -34,6 +34,7 @@ use super::pipeline::{PendingResponse, Pipeline, scheduling_of};
 use super::placement::Thread;
 use crate::api::{self, Reply};
 use crate::authorization::is_node;
+use crate::handlers::definition::{Scheduling, is_served_by_controllers, policy};
 use crate::offload::offload;
 use crate::origin::Origin;
 use crate::peers::NODE_CLIENT_ID;
@@ -313,13 +314,13 @@ fn start_request(
         Ok(Frame::Request(request)) => {
             let (header, body) = *request;
             let api = by_key(header.api_key);
-            if let Some(api) = api.filter(|api| origin.is_controller_listener && !api.is_served_by_controllers()) {
+            if let Some(api) = api.filter(|api| origin.is_controller_listener && !is_served_by_controllers(api.key)) {
                 let reason =
                     format!("a controller listener does not serve {} requests; use a client listener", api.name);
                 let reason = network.audit.log_refusal(&origin, reason);
                 return (PendingResponse::Ready(Reply::Close(reason).into()), Scheduling::Sequential);
             }
-            let scheduling = api.map_or(Scheduling::Sequential, |api| api.scheduling);
+            let scheduling = policy(header.api_key).map_or(Scheduling::Sequential, |policy| policy.scheduling);
             match network.api.api() {
                 Some(api) => (PendingResponse::Running(api.clone().handle(origin, header, body)), scheduling),
                 None => {

@@ -8,10 +8,10 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use chronik_env::net::BoxFuture;
-use chronik_protocol::api::{Scheduling, by_key};
 use chronik_protocol::{frame, peer};
 
 use crate::api::{HandledRequest, Reply};
+use crate::handlers::definition::{Scheduling, policy};
 use crate::offload;
 
 /// The total size of in-flight requests at which a connection stops starting new ones.
@@ -57,7 +57,7 @@ impl InFlightRequest {
 pub(super) fn scheduling_of(frame: &[u8]) -> Scheduling {
     match frame::api_key(frame) {
         Some(peer::API_KEY) => Scheduling::Pipelined,
-        key => key.and_then(by_key).map_or(Scheduling::Sequential, |api| api.scheduling),
+        key => key.and_then(policy).map_or(Scheduling::Sequential, |policy| policy.scheduling),
     }
 }
 

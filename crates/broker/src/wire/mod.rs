@@ -1,4 +1,4 @@
-//! Parts of Kafka protocol messages that both the authorization guards and the handlers build or read.
+//! Helpers that build and read parts of Kafka protocol messages.
 
 pub(crate) mod elections;
 pub(crate) mod resource_type;

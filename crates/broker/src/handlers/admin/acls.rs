@@ -3,6 +3,7 @@
 use chronik_metadata::error::AclError;
 use chronik_metadata::record::AclRecord;
 use chronik_metadata::request::{AclFilter, CreateAcls, DeleteAcls};
+use chronik_protocol::StrBytes;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::create_acls_request::AclCreation;
 use chronik_protocol::messages::create_acls_response::AclCreationResult;
@@ -15,10 +16,11 @@ use chronik_protocol::messages::{
 };
 use chronik_quorum::SubmitError;
 use chronik_security::Acls;
-use chronik_security::acl::{AclBinding, AclBindingFilter, CLUSTER_NAME};
+use chronik_security::acl::{AclBinding, AclBindingFilter, CLUSTER_NAME, PatternType, PermissionType};
 
 use super::Context;
 use crate::authorization::locked_out_principal;
+use crate::handlers::prelude::*;
 use crate::handlers::text;
 
 /// An error code and message for one ACL or filter.
@@ -47,7 +49,14 @@ fn check_change(cx: &Context<'_>, change: &dyn Fn(&mut Acls)) -> Result<(), AclA
     Err((ErrorCode::InvalidRequest, message))
 }
 
-pub(crate) fn describe(cx: &Context<'_>, request: DescribeAclsRequest) -> DescribeAclsResponse {
+define_api! {
+    DescribeAclsRequest => describe;
+    handled_by: AnyBroker, listeners: All, scheduling: Sequential, reads: Quorum, throttling: Always,
+    permission: "DESCRIBE on the cluster", guard: cluster_acl!(Describe, with_error_message),
+    cost: |_, image| image.acls().len(), audit: None,
+}
+
+fn describe(cx: &Context<'_>, request: DescribeAclsRequest) -> DescribeAclsResponse {
     if let Err((error, message)) = require_authorizer(cx) {
         return DescribeAclsResponse::default().with_error_code(error.code()).with_error_message(Some(text(message)));
     }
@@ -86,7 +95,20 @@ fn resource(acls: &[AclBinding]) -> DescribeAclsResource {
         .with_acls(described.collect())
 }
 
-pub(crate) async fn create(cx: &Context<'_>, request: CreateAclsRequest) -> CreateAclsResponse {
+define_api! {
+    CreateAclsRequest => async create;
+    handled_by: Controller, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "ALTER on the cluster", guard: guard_create,
+    cost: |_, _| cost::PROPORTIONAL, audit: audit!(
+        |r, _| r.creations.iter().map(|a| {
+            let numbers = [a.permission_type, a.operation, a.resource_pattern_type, a.resource_type];
+            acl_change(numbers, [Some(&a.principal), Some(&a.host), Some(&a.resource_name)])
+        }),
+        |r, requested| requested.iter().zip(&r.results).map(|((acl, _), result)| (acl.clone(), result.error_code))
+    ),
+}
+
+async fn create(cx: &Context<'_>, request: CreateAclsRequest) -> CreateAclsResponse {
     let count = request.creations.len();
     let acls: Vec<_> = request.creations.into_iter().map(record).collect();
     let add = |cluster_acls: &mut Acls| {
@@ -123,7 +145,20 @@ fn record(acl: AclCreation) -> AclRecord {
     }
 }
 
-pub(crate) async fn delete(cx: &Context<'_>, request: DeleteAclsRequest) -> DeleteAclsResponse {
+define_api! {
+    DeleteAclsRequest => async delete;
+    handled_by: Controller, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "ALTER on the cluster", guard: guard_delete,
+    cost: |_, image| image.acls().len(), audit: audit!(
+        |r, _| r.filters.iter().map(|f| {
+            let numbers = [f.permission_type, f.operation, f.pattern_type_filter, f.resource_type_filter];
+            acl_change(numbers, [&f.principal_filter, &f.host_filter, &f.resource_name_filter].map(Option::as_ref))
+        }),
+        |r, requested| requested.iter().zip(&r.filter_results).map(|((acl, _), f)| (acl.clone(), f.error_code))
+    ),
+}
+
+async fn delete(cx: &Context<'_>, request: DeleteAclsRequest) -> DeleteAclsResponse {
     let count = request.filters.len();
     let filters: Vec<_> = request.filters.into_iter().map(filter).collect();
     let remove = |cluster_acls: &mut Acls| {
@@ -187,4 +222,34 @@ fn per_item_results<T: Clone>(
         Ok(results) => results.into_iter().map(|result| result.map_err(|e| (e.code(), e.to_string()))).collect(),
         Err(e) => vec![Err((e.code(), e.to_string())); count],
     }
+}
+
+fn guard_create(request: CreateAclsRequest, access: &Arc<Access>) -> Guarded<CreateAclsRequest> {
+    if access.authorize_cluster(Operation::Alter) {
+        return Ok(Allowed::whole(request));
+    }
+    let result = AclCreationResult::default().with_error_code(CLUSTER_DENIED);
+    let result = result.with_error_message(cluster_message());
+    Err(CreateAclsResponse::default().with_results(vec![result; request.creations.len()]))
+}
+
+fn guard_delete(request: DeleteAclsRequest, access: &Arc<Access>) -> Guarded<DeleteAclsRequest> {
+    if access.authorize_cluster(Operation::Alter) {
+        return Ok(Allowed::whole(request));
+    }
+    let result = DeleteAclsFilterResult::default().with_error_code(CLUSTER_DENIED);
+    let result = result.with_error_message(cluster_message());
+    Err(DeleteAclsResponse::default().with_filter_results(vec![result; request.filters.len()]))
+}
+
+fn acl_change([permission, operation, pattern, kind]: [i8; 4], texts: [Option<&StrBytes>; 3]) -> (String, Value) {
+    let [permission, operation, pattern, kind] = [
+        PermissionType::from_number(permission).map(PermissionType::name),
+        Operation::from_number(operation).map(Operation::name),
+        PatternType::from_number(pattern).map(PatternType::name),
+        ResourceType::from_number(kind).map(ResourceType::name),
+    ]
+    .map(|name| name.unwrap_or("UNKNOWN"));
+    let [principal, host, name] = texts.map(|text| text.map_or("ANY", |text| truncate_name(text)));
+    (format!("ACL:{permission} {principal} from {host} {operation} on {pattern} {kind}:{name}"), Value::Null)
 }

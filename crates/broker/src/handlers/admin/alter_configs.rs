@@ -7,9 +7,25 @@ use chronik_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use super::Context;
 use super::config_changes::{ResourceAlteration, alter_resources};
 use super::config_operation::{Operation, invalid_request};
+use crate::handlers::prelude::*;
 use crate::handlers::text;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: AlterConfigsRequest) -> AlterConfigsResponse {
+define_api! {
+    AlterConfigsRequest => async handle;
+    handled_by: Controller, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "ALTER_CONFIGS on the resource",
+    guard: config_acl!(AlterConfigs, responses of AlterConfigsResourceResponse),
+    cost: |r, _| cost::RESOURCE * r.resources.len(), audit: audit!(
+        |r, _| r.resources.iter().filter(|_| !r.validate_only).flat_map(|resource| {
+            let configs = resource.configs.iter().map(|c| config_change(resource.resource_type, &c.name, &c.value, 0));
+            let changes = [json!({ "operation": "DELETE_ALL" })].into_iter().chain(configs);
+            changes.map(|change| (config_label(resource.resource_type, &resource.resource_name), change))
+        }),
+        |r, _| r.responses.iter().map(|r| (config_label(r.resource_type, &r.resource_name), r.error_code))
+    ),
+}
+
+async fn handle(cx: &Context<'_>, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let resource_ids: Vec<_> =
         request.resources.iter().map(|resource| (resource.resource_type, resource.resource_name.clone())).collect();
     let alterations = request.resources.into_iter().map(|resource| {

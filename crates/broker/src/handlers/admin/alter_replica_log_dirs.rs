@@ -12,12 +12,20 @@ use chronik_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirs
 use chronik_protocol::types::PartitionId;
 
 use super::Context;
+use crate::handlers::prelude::*;
 
 /// Maximum length of `<topic>-<partition>`. Kafka moves a replica into a directory with that name plus `.<32 hex
 /// digits>-future`, which must fit in 255 characters.
 const MAX_NAME_LEN: usize = 255 - ".-future".len() - 32;
 
-pub(crate) fn handle(cx: &Context<'_>, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
+define_api! {
+    AlterReplicaLogDirsRequest => handle;
+    handled_by: AnyBroker, listeners: BrokerOnly, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "ALTER on the cluster", guard: guard,
+    cost: |_, _| cost::PROPORTIONAL, audit: None,
+}
+
+fn handle(cx: &Context<'_>, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
     let (image, dir) = (cx.broker.controller.image(), &cx.broker.dir);
     let log_dir = dir.path().display().to_string();
     let mut results = BTreeMap::<TopicName, BTreeMap<PartitionId, i16>>::new();
@@ -60,4 +68,23 @@ fn check(
     }
     dir_status?;
     topic.and_then(|topic| topic.partition(index)).map(drop).ok_or(ErrorCode::UnknownTopicOrPartition)
+}
+
+fn guard(request: AlterReplicaLogDirsRequest, access: &Arc<Access>) -> Guarded<AlterReplicaLogDirsRequest> {
+    if access.authorize_cluster(Operation::Alter) {
+        return Ok(Allowed::whole(request));
+    }
+    let mut denied = BTreeMap::<_, Vec<i32>>::new();
+    for topic in request.dirs.into_iter().flat_map(|dir| dir.topics) {
+        denied.entry(topic.name).or_default().extend(topic.partitions);
+    }
+    let results = denied.into_iter().map(|(name, indexes)| {
+        let partitions = indexes.into_iter().map(|index| {
+            let result = AlterReplicaLogDirPartitionResult::default().with_partition_index(index);
+            result.with_error_code(CLUSTER_DENIED)
+        });
+        let partitions = partitions.collect();
+        AlterReplicaLogDirTopicResult::default().with_topic_name(name).with_partitions(partitions)
+    });
+    Err(AlterReplicaLogDirsResponse::default().with_results(results.collect()))
 }

@@ -17,6 +17,7 @@ use chronik_protocol::messages::{
 };
 
 use super::Context;
+use crate::handlers::prelude::*;
 use crate::handlers::text;
 
 const MATCH_EXACT: i8 = 0;
@@ -35,7 +36,14 @@ enum NameMatch {
 
 type Filter = BTreeMap<String, NameMatch>;
 
-pub(crate) fn describe(cx: &Context<'_>, request: DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
+define_api! {
+    DescribeClientQuotasRequest => describe;
+    handled_by: AnyBroker, listeners: BrokerOnly, scheduling: Sequential, reads: Quorum, throttling: Always,
+    permission: "DESCRIBE_CONFIGS on the cluster", guard: cluster_acl!(DescribeConfigs, with_error_message),
+    cost: |_, image| image.quotas().len(), audit: None,
+}
+
+fn describe(cx: &Context<'_>, request: DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
     match filter(&request.components) {
         Ok(filter) => {
             let image = cx.broker.controller.image();
@@ -126,7 +134,24 @@ fn described(entity: &QuotaEntity, quotas: &BTreeMap<String, f64>) -> DescribedE
         .with_values(quotas.iter().map(value).collect())
 }
 
-pub(crate) async fn alter(cx: &Context<'_>, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
+define_api! {
+    AlterClientQuotasRequest => async alter;
+    handled_by: Controller, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "ALTER_CONFIGS on the cluster", guard: guard_alter,
+    cost: |_, _| cost::PROPORTIONAL, audit: audit!(
+        |r, _| r.entries.iter().filter(|_| !r.validate_only).flat_map(|entry| {
+            let entity = quota_label(entry.entity.iter().map(|part| (&part.entity_type, &part.entity_name)));
+            entry.ops.iter().map(move |op| {
+                (entity.clone(), json!({ "key": *op.key, "value": (!op.remove).then_some(op.value) }))
+            })
+        }),
+        |r, _| r.entries.iter().map(|entry| {
+            (quota_label(entry.entity.iter().map(|part| (&part.entity_type, &part.entity_name))), entry.error_code)
+        })
+    ),
+}
+
+async fn alter(cx: &Context<'_>, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
     let parts: Vec<Vec<(StrBytes, Option<StrBytes>)>> = request
         .entries
         .iter()
@@ -177,6 +202,29 @@ fn altered(parts: Vec<(StrBytes, Option<StrBytes>)>, result: Result<(), (ErrorCo
         Ok(()) => entry.with_error_message(None),
         Err((error, message)) => entry.with_error_code(error.code()).with_error_message(Some(text(message))),
     }
+}
+
+fn guard_alter(request: AlterClientQuotasRequest, access: &Arc<Access>) -> Guarded<AlterClientQuotasRequest> {
+    if access.authorize_cluster(Operation::AlterConfigs) {
+        return Ok(Allowed::whole(request));
+    }
+    let entries = request.entries.into_iter().map(|entry| {
+        let entity = entry
+            .entity
+            .into_iter()
+            .map(|part| AlteredPart::default().with_entity_type(part.entity_type).with_entity_name(part.entity_name));
+        let result = AlteredEntry::default().with_entity(entity.collect());
+        result.with_error_code(CLUSTER_DENIED).with_error_message(cluster_message())
+    });
+    Err(AlterClientQuotasResponse::default().with_entries(entries.collect()))
+}
+
+fn quota_label<'a>(entity: impl Iterator<Item = (&'a StrBytes, &'a Option<StrBytes>)>) -> String {
+    let sorted = entity.collect::<BTreeMap<_, _>>().into_iter();
+    resource_label(
+        "QUOTA",
+        &comma_separated(sorted.map(|(kind, name)| format!("{kind}={}", name.as_deref().unwrap_or("<default>")))),
+    )
 }
 
 #[cfg(test)]

@@ -6,13 +6,26 @@ use chronik_protocol::messages::create_partitions_response::CreatePartitionsTopi
 use chronik_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
 use super::Context;
+use crate::handlers::prelude::*;
 use crate::handlers::{QUOTA_EXCEEDED, TIMEOUT_NOT_POSITIVE, text, wire_name};
 use crate::settings::metadata_limits;
 
 /// The first version that supports `THROTTLING_QUOTA_EXCEEDED` (KIP-599).
 const FIRST_WITH_STRICT_QUOTA: i16 = 3;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
+define_api! {
+    CreatePartitionsRequest => async handle;
+    handled_by: Controller, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "ALTER on the topic", guard: guard,
+    cost: |_, _| cost::PROPORTIONAL, audit: audit!(
+        |r, _| r.topics.iter().filter(|_| !r.validate_only && r.timeout_ms > 0).map(|t| {
+            (topic_label(&t.name), json!({ "partitions": t.count }))
+        }),
+        |r, _| r.results.iter().map(|t| (topic_label(&t.name), t.error_code))
+    ),
+}
+
+async fn handle(cx: &Context<'_>, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
     if request.timeout_ms <= 0 {
         let results = request
             .topics
@@ -69,4 +82,14 @@ fn error_result(name: &str, error: ErrorCode, message: String) -> CreatePartitio
         .with_name(wire_name(name))
         .with_error_code(error.code())
         .with_error_message(Some(text(message)))
+}
+
+fn guard(mut request: CreatePartitionsRequest, access: &Arc<Access>) -> Guarded<CreatePartitionsRequest> {
+    let denied = take_denied(&mut request.topics, |topic| access.authorize_topic(Operation::Alter, &topic.name));
+    Ok(Allowed::with(request, |response| {
+        response.results.extend(denied.into_iter().map(|topic| {
+            let result = CreatePartitionsTopicResult::default().with_name(topic.name);
+            result.with_error_code(TOPIC_DENIED).with_error_message(topic_message())
+        }));
+    }))
 }

@@ -13,12 +13,28 @@ use chronik_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use super::Context;
 use super::config_changes::warn_about_ignored_configs;
 use crate::directory::STRAY_TOPIC_ID;
+use crate::handlers::prelude::*;
 use crate::handlers::{QUOTA_EXCEEDED, TIMEOUT_NOT_POSITIVE, charge_topic_creation, text, wire_name};
+use crate::wire::resource_type::TOPIC;
 
 /// The first version that supports `THROTTLING_QUOTA_EXCEEDED` (KIP-599).
 const FIRST_WITH_STRICT_QUOTA: i16 = 6;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: CreateTopicsRequest) -> CreateTopicsResponse {
+define_api! {
+    CreateTopicsRequest => async handle;
+    handled_by: Controller, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "CREATE on the cluster or the topic", guard: guard,
+    cost: |r, _| cost::CONFIGS * r.topics.len(), audit: audit!(
+        |r, _| r.topics.iter().filter(|_| !r.validate_only && r.timeout_ms > 0).flat_map(|t| {
+            let creation = json!({ "partitions": t.num_partitions, "replication_factor": t.replication_factor });
+            let configs = t.configs.iter().map(|c| config_change(TOPIC, &c.name, &c.value, 0));
+            [creation].into_iter().chain(configs).map(|change| (topic_label(&t.name), change))
+        }),
+        |r, _| r.topics.iter().map(|t| (topic_label(&t.name), t.error_code))
+    ),
+}
+
+async fn handle(cx: &Context<'_>, request: CreateTopicsRequest) -> CreateTopicsResponse {
     if request.timeout_ms <= 0 {
         let results = request
             .topics
@@ -138,4 +154,28 @@ fn effective_configs(cx: &Context<'_>, overrides: &[(String, String)]) -> Vec<Cr
             .with_is_sensitive(d.sensitive)
     });
     configs.collect()
+}
+
+/// Requires `Create` on the cluster or on the topic. Without `DescribeConfigs` on a created topic, the response
+/// omits its configs, partition count and replication factor (KIP-525).
+fn guard(mut request: CreateTopicsRequest, access: &Arc<Access>) -> Guarded<CreateTopicsRequest> {
+    let may_create_all = access.is_allowed_on_cluster(Operation::Create);
+    let denied = take_denied(&mut request.topics, |topic| {
+        may_create_all || access.authorize_topic(Operation::Create, &topic.name)
+    });
+    let access = access.clone();
+    Ok(Allowed::with(request, move |response| {
+        let is_created = |topic: &&mut CreatableTopicResult| topic.error_code == ErrorCode::None.code();
+        for topic in response.topics.iter_mut().filter(is_created) {
+            if !access.is_allowed(Operation::DescribeConfigs, ResourceType::Topic, &topic.name) {
+                topic.topic_config_error_code = TOPIC_DENIED;
+                (topic.num_partitions, topic.replication_factor, topic.configs) = (-1, -1, None);
+            }
+        }
+        response.topics.extend(denied.into_iter().map(|topic| {
+            let result = CreatableTopicResult::default().with_name(topic.name).with_error_code(TOPIC_DENIED);
+            let result = result.with_error_message(Some(text("Authorization failed.")));
+            result.with_num_partitions(-1).with_replication_factor(-1).with_configs(Some(Vec::new()))
+        }));
+    }))
 }

@@ -23,6 +23,7 @@ use chronik_security::delegation::TokenHmac;
 use chronik_security::scram::{Credential, DEFAULT_ITERATIONS, Hash, SALT_BYTES};
 
 use super::Context;
+use crate::handlers::prelude::*;
 use crate::wire::text;
 use crate::wire::tokens::{FIRST_WITH_REQUESTER, NO_TIMESTAMP, base_response, owner, split_principal};
 
@@ -40,7 +41,22 @@ fn at_most(requested_ms: i64, max_ms: i64) -> i64 {
     if requested_ms > 0 { requested_ms.min(max_ms) } else { max_ms }
 }
 
-pub(crate) async fn create(cx: &Context<'_>, request: CreateDelegationTokenRequest) -> CreateDelegationTokenResponse {
+define_api! {
+    CreateDelegationTokenRequest => async create;
+    handled_by: Controller, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "CREATE_TOKENS on the token owner (a User resource), unless the owner is the requesting principal",
+    guard: guard_create,
+    cost: |_, _| cost::PROPORTIONAL, audit: audit!(
+        |r, access| {
+            let owner = r.owner_principal_name.as_deref().filter(|name| !name.is_empty());
+            let renewers = comma_separated(r.renewers.iter().map(|renewer| renewer.principal_name.to_string()));
+            [(resource_label("USER", owner.unwrap_or(&access.principal().name)), json!({ "renewers": renewers }))]
+        },
+        |r, _| [(ALL_RESOURCES, r.error_code)]
+    ),
+}
+
+async fn create(cx: &Context<'_>, request: CreateDelegationTokenRequest) -> CreateDelegationTokenResponse {
     let owner = owner(&request, &cx.origin.principal);
     let response = base_response(&owner, &cx.origin.principal, cx.version());
     match create_token(cx, &owner, &request).await {
@@ -95,13 +111,35 @@ async fn create_token(
     Ok((result.map_err(|e| e.code())?, hmac))
 }
 
-pub(crate) async fn renew(cx: &Context<'_>, request: RenewDelegationTokenRequest) -> RenewDelegationTokenResponse {
+define_api! {
+    RenewDelegationTokenRequest => async renew;
+    handled_by: Controller, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
+    // The handler decides when it looks up the token, because access depends on its owner, requester and renewers.
+    permission: "", guard: allow_all,
+    cost: |_, _| cost::PROPORTIONAL, audit: audit!(
+        |r, access| [(token_label(access, &r.hmac), json!({ "period_ms": r.renew_period_ms }))],
+        |r, _| [(ALL_RESOURCES, r.error_code)]
+    ),
+}
+
+async fn renew(cx: &Context<'_>, request: RenewDelegationTokenRequest) -> RenewDelegationTokenResponse {
     let period_ms = |config: DelegationTokenConfig| Some(at_most(request.renew_period_ms, config.expiry_time_ms));
     let (error, expiry_ms) = change(cx, &request.hmac, period_ms).await;
     RenewDelegationTokenResponse::default().with_error_code(error.code()).with_expiry_timestamp_ms(expiry_ms)
 }
 
-pub(crate) async fn expire(cx: &Context<'_>, request: ExpireDelegationTokenRequest) -> ExpireDelegationTokenResponse {
+define_api! {
+    ExpireDelegationTokenRequest => async expire;
+    handled_by: Controller, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
+    // The handler decides when it looks up the token, because access depends on its owner, requester and renewers.
+    permission: "", guard: allow_all,
+    cost: |_, _| cost::PROPORTIONAL, audit: audit!(
+        |r, access| [(token_label(access, &r.hmac), json!({ "period_ms": r.expiry_time_period_ms }))],
+        |r, _| [(ALL_RESOURCES, r.error_code)]
+    ),
+}
+
+async fn expire(cx: &Context<'_>, request: ExpireDelegationTokenRequest) -> ExpireDelegationTokenResponse {
     let period_ms = Some(request.expiry_time_period_ms).filter(|period_ms| *period_ms >= 0);
     let (error, expiry_ms) = change(cx, &request.hmac, |_| period_ms).await;
     ExpireDelegationTokenResponse::default().with_error_code(error.code()).with_expiry_timestamp_ms(expiry_ms)
@@ -120,12 +158,21 @@ async fn change(
     changed.await.map_or_else(|error| (error, NO_TIMESTAMP), |expiry_ms| (ErrorCode::None, expiry_ms))
 }
 
+define_api! {
+    DescribeDelegationTokenRequest => describe;
+    handled_by: AnyBroker, listeners: All, scheduling: Sequential, reads: Quorum, throttling: Always,
+    // The handler decides when it looks up the token, because access depends on its owner, requester and renewers.
+    permission: "DESCRIBE on the token or DESCRIBE_TOKENS on its owner, unless the requesting principal is the \
+        token's owner, requester or renewer", guard: allow_all,
+    cost: |_, _| cost::UNBOUNDED, audit: None,
+}
+
 /// Describes the tokens whose owner, requester or renewers include a requested principal, or all visible tokens if the
 /// request has no owner list.
 ///
 /// The response contains each token's HMAC, which is enough to authenticate as the owner. So, unlike in Kafka, a
 /// principal cannot see other principals' tokens when no authorizer is configured.
-pub(crate) fn describe(cx: &Context<'_>, request: DescribeDelegationTokenRequest) -> DescribeDelegationTokenResponse {
+fn describe(cx: &Context<'_>, request: DescribeDelegationTokenRequest) -> DescribeDelegationTokenResponse {
     let config = match check_token_access(cx) {
         Ok(config) => config,
         Err(error) => return DescribeDelegationTokenResponse::default().with_error_code(error.code()),
@@ -161,4 +208,18 @@ fn described(token: &DelegationTokenRecord, config: &DelegationTokenConfig, vers
             split_principal(&token.requester);
     }
     response
+}
+
+fn guard_create(request: CreateDelegationTokenRequest, access: &Arc<Access>) -> Guarded<CreateDelegationTokenRequest> {
+    let requester = access.principal();
+    let owner = owner(&request, requester);
+    if owner == *requester || access.authorize(Operation::CreateTokens, ResourceType::User, &owner.to_string()) {
+        return Ok(Allowed::whole(request));
+    }
+    let response = base_response(&owner, requester, access.version);
+    Err(response.with_error_code(ErrorCode::DelegationTokenAuthorizationFailed.code()))
+}
+
+fn token_label(access: &Access, hmac: &[u8]) -> String {
+    resource_label("DELEGATION_TOKEN", access.token_id(hmac).unwrap_or_default())
 }

@@ -3,17 +3,33 @@
 use chronik_metadata::request::{DeleteTopicResult, DeleteTopics, TopicRef};
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::delete_topics_response::DeletableTopicResult;
-use chronik_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
+use chronik_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
 use chronik_quorum::SubmitError;
 
 use super::Context;
+use crate::handlers::prelude::*;
 use crate::handlers::{QUOTA_EXCEEDED, TIMEOUT_NOT_POSITIVE, text, wire_name};
 use crate::reconciler::Stage;
 
 /// The first version that supports `THROTTLING_QUOTA_EXCEEDED` (KIP-599).
 const FIRST_WITH_STRICT_QUOTA: i16 = 5;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
+define_api! {
+    DeleteTopicsRequest => async handle;
+    handled_by: Controller, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "DELETE on the topic", guard: guard,
+    cost: |_, _| cost::PROPORTIONAL, audit: audit!(
+        |r, access| {
+            let named = r.topics.iter().filter_map(|t| t.name.as_ref().map(|name| name.to_string()));
+            let by_id = r.topics.iter().filter_map(|t| access.topic_name(t.topic_id));
+            let names = r.topic_names.iter().map(|name| name.to_string()).chain(named).chain(by_id);
+            names.filter(|_| r.timeout_ms > 0).map(|name| (topic_label(&name), Value::Null))
+        },
+        |r, _| r.responses.iter().filter_map(|t| Some((topic_label(t.name.as_ref()?), t.error_code)))
+    ),
+}
+
+async fn handle(cx: &Context<'_>, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
     let mut malformed = Vec::new();
     let mut requested: Vec<TopicRef> =
         request.topic_names.iter().map(|name| TopicRef::Name(name.to_string())).collect();
@@ -110,4 +126,29 @@ fn error_result(topic: TopicRef, error: ErrorCode, message: String) -> Deletable
         TopicRef::Name(name) => result.with_name(Some(wire_name(&name))),
         TopicRef::Id(id) => result.with_name(None).with_topic_id(id),
     }
+}
+
+/// Requires `Delete` on each topic. If a deletion by topic ID is denied, the response does not reveal the topic's
+/// name.
+fn guard(mut request: DeleteTopicsRequest, access: &Arc<Access>) -> Guarded<DeleteTopicsRequest> {
+    let denied_names = take_denied(&mut request.topic_names, |name| access.authorize_topic(Operation::Delete, name));
+    let denied = take_denied(&mut request.topics, |topic| match &topic.name {
+        Some(name) => access.authorize_topic(Operation::Delete, name),
+        // A topic ID that this broker does not know cannot be authorized. It must not be forwarded, because the
+        // controller may already know the topic and would delete it.
+        None => access.topic_name(topic.topic_id).is_some_and(|name| access.authorize_topic(Operation::Delete, &name)),
+    });
+    let denied_names = denied_names.into_iter().map(|name| (Some(name), Default::default()));
+    let denied = denied.into_iter().map(|topic| (topic.name, topic.topic_id));
+    let to_result = |(name, topic_id): (Option<TopicName>, _)| {
+        let is_unknown = name.is_none() && access.topic_name(topic_id).is_none();
+        let (error, message) = match is_unknown {
+            true => (ErrorCode::UnknownTopicId.code(), None),
+            false => (TOPIC_DENIED, topic_message()),
+        };
+        let result = DeletableTopicResult::default().with_name(name).with_topic_id(topic_id);
+        result.with_error_code(error).with_error_message(message)
+    };
+    let denied: Vec<_> = denied_names.chain(denied).map(to_result).collect();
+    Ok(Allowed::with(request, |response| response.responses.extend(denied)))
 }

@@ -20,6 +20,7 @@ use chronik_protocol::types::TopicName;
 
 use super::Context;
 use crate::handlers::admin::broker_loggers;
+use crate::handlers::prelude::*;
 use crate::handlers::text;
 use crate::topics::META;
 use crate::wire::resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
@@ -28,7 +29,15 @@ use crate::wire::resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, T
 /// describe, so the size of the cluster does not limit the response.
 const MAX_IMPLICIT_RESOURCES: usize = 10_000;
 
-pub(crate) fn handle(cx: &Context<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
+define_api! {
+    DescribeConfigsRequest => handle;
+    handled_by: AnyBroker, listeners: All, scheduling: Sequential, reads: Quorum, throttling: Always,
+    permission: "DESCRIBE_CONFIGS on the resource",
+    guard: config_acl!(DescribeConfigs, results of DescribeConfigsResult),
+    cost: |r, _| cost::RESOURCE * r.resources.len(), audit: None,
+}
+
+fn handle(cx: &Context<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
     let (mut seen, mut implicit_resources) = (HashSet::new(), 0);
     // Duplicate resources are described only once, so that a small request cannot produce a huge response.
     let resources = request.resources.iter().filter(|r| seen.insert((r.resource_type, &r.resource_name)));

@@ -14,13 +14,21 @@ use chronik_protocol::types::PartitionId;
 
 use super::Context;
 use crate::directory::DataDir;
+use crate::handlers::prelude::*;
 use crate::handlers::{text, wire_name};
 use crate::partitions::Partitions;
 
 /// The requested partitions by topic name, or `None` for all partitions.
 type PartitionFilter = Option<BTreeMap<String, BTreeSet<PartitionId>>>;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
+define_api! {
+    DescribeLogDirsRequest => async handle;
+    handled_by: AnyBroker, listeners: BrokerOnly, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "DESCRIBE on the cluster", guard: cluster_acl!(Describe),
+    cost: |_, _| cost::UNBOUNDED, audit: None,
+}
+
+async fn handle(cx: &Context<'_>, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     let filter: PartitionFilter = request.topics.map(|topics| {
         let mut filter = BTreeMap::<_, BTreeSet<_>>::new();
         for topic in topics {

@@ -7,9 +7,17 @@ use chronik_protocol::messages::describe_producers_response::{PartitionResponse,
 use chronik_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
 
 use super::Context;
+use crate::handlers::prelude::*;
 use crate::partitions::Partitions;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: DescribeProducersRequest) -> DescribeProducersResponse {
+define_api! {
+    DescribeProducersRequest => async handle;
+    handled_by: PartitionLeader, listeners: BrokerOnly, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "READ on the topic", guard: guard,
+    cost: |_, _| cost::UNBOUNDED, audit: None,
+}
+
+async fn handle(cx: &Context<'_>, request: DescribeProducersRequest) -> DescribeProducersResponse {
     let image = cx.broker.controller.image();
     let mut seen = HashMap::<_, HashSet<_>>::new();
     let mut topics = Vec::with_capacity(request.topics.len());
@@ -46,4 +54,18 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DescribeProducersRequest) 
         topics.push(TopicResponse::default().with_partitions(partitions).with_name(requested.name));
     }
     DescribeProducersResponse::default().with_topics(topics)
+}
+
+fn guard(mut request: DescribeProducersRequest, access: &Arc<Access>) -> Guarded<DescribeProducersRequest> {
+    let denied = take_denied(&mut request.topics, |topic| access.authorize_topic(Operation::Read, &topic.name));
+    Ok(Allowed::with(request, |response| {
+        response.topics.extend(denied.into_iter().map(|topic| {
+            let partitions = topic.partition_indexes.into_iter().map(|index| {
+                let partition = PartitionResponse::default().with_partition_index(index);
+                partition.with_error_code(TOPIC_DENIED).with_error_message(None)
+            });
+            let partitions = partitions.collect();
+            TopicResponse::default().with_name(topic.name).with_partitions(partitions)
+        }));
+    }))
 }

@@ -11,6 +11,7 @@ use chronik_protocol::messages::elect_leaders_response::{PartitionResult, Replic
 use chronik_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
 
 use super::Context;
+use crate::handlers::prelude::*;
 use crate::wire::elections::{error_response, result};
 use crate::wire::text;
 
@@ -18,7 +19,24 @@ use crate::wire::text;
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: ElectLeadersRequest) -> ElectLeadersResponse {
+define_api! {
+    ElectLeadersRequest => async handle;
+    handled_by: Controller, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "ALTER on the cluster", guard: guard,
+    cost: |_, image| image.partition_count() as usize, audit: audit!(
+        |r, _| {
+            let topics = r.topic_partitions.iter().flatten();
+            let listed = topics.flat_map(|t| t.partitions.iter().map(|index| partition_label(&t.topic, *index)));
+            let all = r.topic_partitions.is_none().then(|| topic_label("*"));
+            listed.chain(all).map(|resource| (resource, json!({ "unclean": r.election_type == 1 })))
+        },
+        |r, _| r.replica_election_results.iter().flat_map(|t| {
+            t.partition_result.iter().map(|p| (partition_label(&t.topic, p.partition_id), p.error_code))
+        }).chain([(ALL_RESOURCES, r.error_code)])
+    ),
+}
+
+async fn handle(cx: &Context<'_>, request: ElectLeadersRequest) -> ElectLeadersResponse {
     let unclean = match request.election_type {
         PREFERRED => false,
         UNCLEAN => true,
@@ -79,4 +97,15 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ElectLeadersRequest) -> El
 
 fn name_of(image: &Image, topic_id: chronik_protocol::Uuid) -> Option<TopicName> {
     Some(TopicName(text(image.topic_by_id(topic_id)?.name().to_owned())))
+}
+
+fn guard(request: ElectLeadersRequest, access: &Arc<Access>) -> Guarded<ElectLeadersRequest> {
+    match access.authorize_cluster(Operation::Alter) {
+        true => Ok(Allowed::whole(request)),
+        false => {
+            let error = ErrorCode::ClusterAuthorizationFailed;
+            let message = "Cluster authorization failed.";
+            Err(error_response(request.topic_partitions, access.version, error, message))
+        }
+    }
 }

@@ -9,12 +9,27 @@ use chronik_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlte
 use super::Context;
 use super::config_changes::{ResourceAlteration, alter_resources};
 use super::config_operation::{AlterConfigError, Operation, invalid_request};
+use crate::handlers::prelude::*;
 use crate::handlers::text;
 
-pub(crate) async fn handle(
-    cx: &Context<'_>,
-    request: IncrementalAlterConfigsRequest,
-) -> IncrementalAlterConfigsResponse {
+define_api! {
+    IncrementalAlterConfigsRequest => async handle;
+    handled_by: Controller, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "ALTER_CONFIGS on the resource",
+    guard: config_acl!(AlterConfigs, responses of AlterConfigsResourceResponse),
+    cost: |r, _| cost::RESOURCE * r.resources.len(), audit: audit!(
+        |r, _| r.resources.iter().filter(|_| !r.validate_only).flat_map(|resource| {
+            let kind = resource.resource_type;
+            resource.configs.iter().map(move |c| {
+                let change = config_change(kind, &c.name, &c.value, c.config_operation);
+                (config_label(kind, &resource.resource_name), change)
+            })
+        }),
+        |r, _| r.responses.iter().map(|r| (config_label(r.resource_type, &r.resource_name), r.error_code))
+    ),
+}
+
+async fn handle(cx: &Context<'_>, request: IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsResponse {
     let resource_ids: Vec<_> =
         request.resources.iter().map(|resource| (resource.resource_type, resource.resource_name.clone())).collect();
     let alterations = request.resources.into_iter().map(|resource| ResourceAlteration {

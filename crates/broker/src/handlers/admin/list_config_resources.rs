@@ -6,13 +6,21 @@ use chronik_protocol::messages::list_config_resources_response::ConfigResource;
 use chronik_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 
 use super::Context;
+use crate::handlers::prelude::*;
 use crate::handlers::text;
 use crate::wire::resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 
 /// All supported resource types. A request with an empty type list selects all of them.
 const ALL_TYPES: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 
-pub(crate) fn handle(cx: &Context<'_>, request: ListConfigResourcesRequest) -> ListConfigResourcesResponse {
+define_api! {
+    ListConfigResourcesRequest => handle;
+    handled_by: AnyBroker, listeners: BrokerOnly, scheduling: Sequential, reads: Quorum, throttling: Always,
+    permission: "DESCRIBE_CONFIGS on the cluster", guard: cluster_acl!(DescribeConfigs),
+    cost: |_, _| cost::UNBOUNDED, audit: None,
+}
+
+fn handle(cx: &Context<'_>, request: ListConfigResourcesRequest) -> ListConfigResourcesResponse {
     let mut types = match cx.version() {
         0 => vec![CLIENT_METRICS],
         _ if request.resource_types.is_empty() => ALL_TYPES.to_vec(),

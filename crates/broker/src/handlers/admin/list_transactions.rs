@@ -7,6 +7,9 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use regex_syntax::ast::parse::Parser;
 
+use super::Context;
+use crate::handlers::prelude::*;
+
 /// The transaction state names that Kafka accepts as filters.
 const STATES: [&str; 8] = [
     "Empty",
@@ -19,7 +22,15 @@ const STATES: [&str; 8] = [
     "PrepareEpochFence",
 ];
 
-pub(crate) fn handle(request: ListTransactionsRequest) -> ListTransactionsResponse {
+define_api! {
+    ListTransactionsRequest => handle;
+    handled_by: AnyBroker, listeners: BrokerOnly, scheduling: Sequential, reads: Local, throttling: Always,
+    // Chronik has no transactions to list.
+    permission: "DESCRIBE on the transactional ID", guard: allow_all,
+    cost: |_, _| cost::PROPORTIONAL, audit: None,
+}
+
+fn handle(_: &Context<'_>, request: ListTransactionsRequest) -> ListTransactionsResponse {
     let response = ListTransactionsResponse::default();
     // The pattern is only parsed, because compiling a short pattern can take minutes.
     if request.transactional_id_pattern.is_some_and(|pattern| Parser::new().parse(&pattern).is_err()) {

@@ -1,27 +1,27 @@
 //! Handlers for administrative APIs: topics, configs, ACLs, quotas, credentials, leader elections and reassignments.
 
-pub(crate) mod acls;
-pub(crate) mod alter_configs;
-pub(crate) mod alter_replica_log_dirs;
+mod acls;
+mod alter_configs;
+mod alter_replica_log_dirs;
 mod broker_loggers;
-pub(crate) mod client_quotas;
+mod client_quotas;
 mod config_changes;
 mod config_operation;
-pub(crate) mod create_partitions;
-pub(crate) mod create_topics;
-pub(crate) mod delegation_tokens;
-pub(crate) mod delete_topics;
-pub(crate) mod describe_configs;
-pub(crate) mod describe_log_dirs;
-pub(crate) mod describe_producers;
-pub(crate) mod elect_leaders;
-pub(crate) mod incremental_alter_configs;
-pub(crate) mod list_config_resources;
-pub(crate) mod list_transactions;
-pub(crate) mod partition_reassignments;
-pub(crate) mod unregister_broker;
-pub(crate) mod update_features;
-pub(crate) mod user_scram_credentials;
+mod create_partitions;
+mod create_topics;
+mod delegation_tokens;
+mod delete_topics;
+mod describe_configs;
+mod describe_log_dirs;
+mod describe_producers;
+mod elect_leaders;
+mod incremental_alter_configs;
+mod list_config_resources;
+mod list_transactions;
+mod partition_reassignments;
+mod unregister_broker;
+mod update_features;
+mod user_scram_credentials;
 
 use std::sync::Arc;
 

@@ -17,12 +17,25 @@ use chronik_protocol::types::MAX_TOPIC_NAME;
 use tracing::info;
 
 use super::Context;
+use crate::handlers::prelude::*;
 use crate::handlers::{text, wire_ids, wire_name};
 
-pub(crate) async fn alter(
-    cx: &Context<'_>,
-    request: AlterPartitionReassignmentsRequest,
-) -> AlterPartitionReassignmentsResponse {
+define_api! {
+    AlterPartitionReassignmentsRequest => async alter;
+    handled_by: Controller, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "ALTER on the cluster", guard: cluster_acl!(Alter, with_error_message),
+    cost: |_, _| cost::PROPORTIONAL, audit: audit!(
+        |r, _| r.topics.iter().flat_map(|t| t.partitions.iter().map(|p| {
+            let replicas = p.replicas.as_ref().map(|ids| comma_separated(ids.iter().map(|id| id.0.to_string())));
+            (partition_label(&t.name, p.partition_index), json!({ "replicas": replicas }))
+        })),
+        |r, _| r.responses.iter().flat_map(|t| {
+            t.partitions.iter().map(|p| (partition_label(&t.name, p.partition_index), p.error_code))
+        }).chain([(ALL_RESOURCES, r.error_code)])
+    ),
+}
+
+async fn alter(cx: &Context<'_>, request: AlterPartitionReassignmentsRequest) -> AlterPartitionReassignmentsResponse {
     let allow_replication_factor_change = request.allow_replication_factor_change;
     let response = AlterPartitionReassignmentsResponse::default()
         .with_allow_replication_factor_change(allow_replication_factor_change)
@@ -66,9 +79,16 @@ pub(crate) async fn alter(
     response.with_responses(topics.collect())
 }
 
+define_api! {
+    ListPartitionReassignmentsRequest => list;
+    handled_by: Controller, listeners: All, scheduling: Sequential, reads: Quorum, throttling: Always,
+    permission: "DESCRIBE on the cluster", guard: cluster_acl!(Describe, with_error_message),
+    cost: |_, image| image.partition_count() as usize, audit: None,
+}
+
 /// Lists the ongoing reassignments of the requested partitions, or of all partitions. As in Kafka, unknown partitions
 /// are ignored.
-pub(crate) fn list(cx: &Context<'_>, request: ListPartitionReassignmentsRequest) -> ListPartitionReassignmentsResponse {
+fn list(cx: &Context<'_>, request: ListPartitionReassignmentsRequest) -> ListPartitionReassignmentsResponse {
     let image = cx.broker.controller.image();
     let topics: Vec<_> = match &request.topics {
         None => image.topics().filter_map(|topic| ongoing(topic, (0..).zip(topic.partitions()))).collect(),

@@ -5,9 +5,20 @@ use chronik_metadata::request::UnregisterBroker;
 use chronik_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
 use super::Context;
+use crate::handlers::prelude::*;
 use crate::handlers::text;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
+define_api! {
+    UnregisterBrokerRequest => async handle;
+    handled_by: Controller, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "ALTER on the cluster", guard: cluster_acl!(Alter, with_error_message),
+    cost: |_, _| cost::PROPORTIONAL, audit: audit!(
+        |r, _| [(resource_label("BROKER", &r.broker_id.0.to_string()), Value::Null)],
+        |r, _| [(ALL_RESOURCES, r.error_code)]
+    ),
+}
+
+async fn handle(cx: &Context<'_>, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
     let request = UnregisterBroker { broker_id: request.broker_id.0 };
     let response = UnregisterBrokerResponse::default();
     match cx.broker.controller.unregister_broker(request).await {

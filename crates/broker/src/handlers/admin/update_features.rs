@@ -8,12 +8,25 @@ use chronik_protocol::messages::update_features_response::UpdatableFeatureResult
 use chronik_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
 use super::Context;
+use crate::handlers::prelude::*;
 use crate::handlers::text;
 
 /// The first version whose response has only a top-level error code and no per-feature results.
 const FIRST_WITHOUT_RESULTS: i16 = 2;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
+define_api! {
+    UpdateFeaturesRequest => async handle;
+    handled_by: Controller, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "ALTER on the cluster", guard: cluster_acl!(Alter, with_error_message),
+    cost: |_, _| cost::PROPORTIONAL, audit: audit!(
+        |r, _| r.feature_updates.iter().filter(|_| !r.validate_only).map(|update| {
+            (resource_label("FEATURE", &update.feature), json!({ "level": update.max_version_level }))
+        }),
+        |r, _| [(ALL_RESOURCES, r.error_code)]
+    ),
+}
+
+async fn handle(cx: &Context<'_>, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     let names: Vec<StrBytes> = request.feature_updates.iter().map(|update| update.feature.clone()).collect();
     let updates = UpdateFeatures {
         updates: request.feature_updates.iter().map(update).collect(),

@@ -15,20 +15,26 @@ use chronik_protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse,
 };
-use chronik_security::scram::Credential;
+use chronik_security::sasl::Mechanism;
+use chronik_security::scram::{Credential, Hash};
 
 use super::Context;
+use crate::handlers::prelude::*;
 use crate::handlers::text;
 
 const INTER_BROKER_CREDENTIAL_ERROR: &str = "this credential is used for inter-broker authentication and cannot be altered through this API; change it in \
      sasl.jaas.config on every node";
 
+define_api! {
+    DescribeUserScramCredentialsRequest => describe;
+    handled_by: AnyBroker, listeners: All, scheduling: Sequential, reads: Quorum, throttling: Always,
+    permission: "DESCRIBE on the cluster", guard: cluster_acl!(Describe, with_error_message),
+    cost: |_, image| image.scram_credentials().len(), audit: None,
+}
+
 /// Describes the credentials of the requested users, or of all users if none are listed. Error codes and messages match
 /// Apache Kafka's.
-pub(crate) fn describe(
-    cx: &Context<'_>,
-    request: DescribeUserScramCredentialsRequest,
-) -> DescribeUserScramCredentialsResponse {
+fn describe(cx: &Context<'_>, request: DescribeUserScramCredentialsRequest) -> DescribeUserScramCredentialsResponse {
     let image = cx.broker.controller.image();
     let credentials = by_user(image.scram_credentials());
     let mut counts = BTreeMap::new();
@@ -64,11 +70,28 @@ fn by_user(credentials: &ScramCredentials) -> BTreeMap<&str, Vec<CredentialInfo>
     by_user
 }
 
+define_api! {
+    AlterUserScramCredentialsRequest => async alter;
+    handled_by: Controller, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "ALTER on the cluster", guard: guard_alter,
+    cost: |_, _| cost::PROPORTIONAL, audit: audit!(
+        |r, _| {
+            let deleted = r.deletions.iter().map(|user| (&user.name, user.mechanism, "DELETE"));
+            let all = deleted.chain(r.upsertions.iter().map(|user| (&user.name, user.mechanism, "SET")));
+            let name = |number| match Hash::from_mechanism_number(number)? {
+                Hash::Sha256 => Some(Mechanism::ScramSha256.name()),
+                Hash::Sha512 => Some(Mechanism::ScramSha512.name()),
+            };
+            all.map(move |(user, number, operation)| {
+                (resource_label("USER", user), json!({ "operation": operation, "mechanism": name(number) }))
+            })
+        },
+        |r, _| r.results.iter().map(|result| (resource_label("USER", &result.user), result.error_code))
+    ),
+}
+
 /// Applies credential deletions and upsertions, and returns one result per user.
-pub(crate) async fn alter(
-    cx: &Context<'_>,
-    request: AlterUserScramCredentialsRequest,
-) -> AlterUserScramCredentialsResponse {
+async fn alter(cx: &Context<'_>, request: AlterUserScramCredentialsRequest) -> AlterUserScramCredentialsResponse {
     let deletions = request.deletions.into_iter().map(|deletion| ScramChange {
         user: deletion.name.to_string(),
         mechanism: deletion.mechanism.into(),
@@ -133,4 +156,23 @@ fn derive_credential(upsertion: &ScramCredentialUpsertion) -> NewCredential {
     let Credential { salt, stored_key, server_key, .. } =
         Credential::from_salted_password(hash, salt, &upsertion.salted_password, iterations.unsigned_abs());
     NewCredential { salt, stored_key, server_key, iterations }
+}
+
+fn guard_alter(
+    request: AlterUserScramCredentialsRequest,
+    access: &Arc<Access>,
+) -> Guarded<AlterUserScramCredentialsRequest> {
+    if access.authorize_cluster(Operation::Alter) {
+        return Ok(Allowed::whole(request));
+    }
+    let deleted = request.deletions.into_iter().map(|deletion| deletion.name);
+    let set = request.upsertions.into_iter().map(|upsertion| upsertion.name);
+    let mut users: Vec<_> = deleted.chain(set).collect();
+    users.sort_unstable();
+    users.dedup();
+    let results = users.into_iter().map(|user| {
+        let result = AlterUserScramCredentialsResult::default().with_user(user);
+        result.with_error_code(CLUSTER_DENIED).with_error_message(cluster_message())
+    });
+    Err(AlterUserScramCredentialsResponse::default().with_results(results.collect()))
 }

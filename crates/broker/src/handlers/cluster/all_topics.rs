@@ -1,6 +1,7 @@
 //! Caches the encoded Metadata response for all topics, which is expensive to build if there are many topics. The most
 //! recent response is reused for any request that would produce the same bytes.
 
+use std::borrow::{Borrow, BorrowMut};
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
@@ -11,7 +12,8 @@ use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_protocol::{ByteBufMut, Encodable, ProtoError};
 
 use super::topic_metadata::describe_all_topics;
-use crate::handlers::Throttled;
+use crate::authorization::guards::Finisher;
+use crate::handlers::definition::{Outcome, Output};
 
 /// A Metadata response that is encoded from the cache if it covers all topics.
 pub(crate) struct CacheableMetadata<'a> {
@@ -46,13 +48,18 @@ struct AllTopicsCacheKey {
     epoch: LeaderEpoch,
 }
 
-impl CacheableMetadata<'_> {
-    /// Builds the full response without using the cache, so that the caller can filter the topics by ACL.
-    pub(crate) fn into_response(self) -> MetadataResponse {
-        let CacheableMetadata { response, all } = self;
-        let Some(all) = all else { return response };
-        let topics = describe_all_topics(&all.image, response.controller_id, all.operations);
-        response.with_topics(topics)
+impl Output<MetadataResponse> for CacheableMetadata<'_> {
+    type Body = Self;
+
+    /// Builds the full response without using the cache if the guard filters the topics by ACL.
+    fn finish(mut self, finisher: Finisher<MetadataResponse>) -> Outcome<Self> {
+        if let Some(finish) = finisher {
+            if let Some(all) = self.all.take() {
+                self.response.topics = describe_all_topics(&all.image, self.response.controller_id, all.operations);
+            }
+            finish(&mut self.response);
+        }
+        Outcome::Response(self, Default::default())
     }
 }
 
@@ -105,8 +112,14 @@ impl Encodable for CacheableMetadata<'_> {
     }
 }
 
-impl Throttled for CacheableMetadata<'_> {
-    fn set_throttle_time_ms(&mut self, throttle_ms: i32) {
-        self.response.set_throttle_time_ms(throttle_ms);
+impl Borrow<MetadataResponse> for CacheableMetadata<'_> {
+    fn borrow(&self) -> &MetadataResponse {
+        &self.response
+    }
+}
+
+impl BorrowMut<MetadataResponse> for CacheableMetadata<'_> {
+    fn borrow_mut(&mut self) -> &mut MetadataResponse {
+        &mut self.response
     }
 }

@@ -9,15 +9,24 @@ use chronik_protocol::messages::api_versions_response::{ApiVersion, FinalizedFea
 use chronik_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 
 use super::Context;
+use crate::handlers::prelude::*;
 
-pub(crate) const KEY: i16 = 18;
+pub(crate) const KEY: i16 = ApiVersionsRequest::KEY;
 
 /// The first version with the client software name and version (KIP-511) and with features (KIP-584).
 const FIRST_WITH_FEATURES: i16 = 3;
 /// The first version in which a supported feature may have a minimum version of 0.
 const FIRST_WITH_VERSION_0: i16 = 4;
 
-pub(crate) fn handle(cx: &Context<'_>, request: ApiVersionsRequest) -> ApiVersionsResponse {
+define_api! {
+    ApiVersionsRequest => handle;
+    handled_by: AnyBroker, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
+    // Clients send ApiVersions before they authenticate.
+    permission: "", guard: allow_all,
+    cost: |_, _| cost::PROPORTIONAL, audit: None,
+}
+
+fn handle(cx: &Context<'_>, request: ApiVersionsRequest) -> ApiVersionsResponse {
     if cx.version() >= FIRST_WITH_FEATURES
         && !(is_valid_software_field(&request.client_software_name)
             && is_valid_software_field(&request.client_software_version))
@@ -26,7 +35,7 @@ pub(crate) fn handle(cx: &Context<'_>, request: ApiVersionsRequest) -> ApiVersio
     }
     let config = cx.broker.settings.config();
     let is_controller = config.listeners.get(cx.origin.listener).is_some_and(|listener| listener.controller);
-    let served = api::TABLE.iter().filter(|api| !is_controller || api.is_served_by_controllers());
+    let served = api::TABLE.iter().filter(|api| !is_controller || is_served_by_controllers(api.key));
     let response = ApiVersionsResponse::default().with_api_keys(served.map(row).collect());
     if cx.version() < FIRST_WITH_FEATURES { response } else { with_features(response, cx) }
 }

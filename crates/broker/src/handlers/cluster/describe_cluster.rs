@@ -6,13 +6,21 @@ use chronik_protocol::messages::describe_cluster_response::DescribeClusterBroker
 use chronik_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
 
 use super::Context;
+use crate::handlers::prelude::*;
 use crate::handlers::{operations, text};
 
 /// The `endpoint_type` values (KIP-919): 1 requests broker endpoints and 2 requests controller endpoints.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-pub(crate) fn handle(cx: &Context<'_>, request: DescribeClusterRequest) -> DescribeClusterResponse {
+define_api! {
+    DescribeClusterRequest => handle;
+    handled_by: AnyBroker, listeners: All, scheduling: Sequential, reads: Quorum, throttling: Always,
+    permission: "", guard: guard,
+    cost: |_, _| cost::PROPORTIONAL, audit: None,
+}
+
+fn handle(cx: &Context<'_>, request: DescribeClusterRequest) -> DescribeClusterResponse {
     if request.endpoint_type != BROKERS {
         return DescribeClusterResponse::default()
             .with_error_code(
@@ -46,4 +54,12 @@ pub(crate) fn handle(cx: &Context<'_>, request: DescribeClusterRequest) -> Descr
         .with_controller_id(cx.broker.controller_id(&image))
         .with_brokers(brokers.collect())
         .with_cluster_authorized_operations(operations::on_cluster(request.include_cluster_authorized_operations))
+}
+
+fn guard(request: DescribeClusterRequest, access: &Arc<Access>) -> Guarded<DescribeClusterRequest> {
+    let access = access.clone();
+    Ok(Allowed::with(request, move |response| {
+        response.cluster_authorized_operations =
+            access.authorized_cluster_operations(response.cluster_authorized_operations);
+    }))
 }

@@ -10,6 +10,7 @@ use chronik_protocol::replica_image::ReplicaImage;
 use chronik_quorum::MemberState;
 
 use super::Context;
+use crate::handlers::prelude::*;
 use crate::handlers::text;
 use crate::topics::META;
 
@@ -18,7 +19,14 @@ const CLUSTER_METADATA: &str = "__cluster_metadata";
 /// The first version with replica directory IDs and node endpoints (KIP-853).
 const FIRST_WITH_DIRECTORIES: i16 = 2;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+define_api! {
+    DescribeQuorumRequest => async handle;
+    handled_by: Controller, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "DESCRIBE on the cluster", guard: cluster_acl!(Describe, with_error_message),
+    cost: |_, _| cost::PROPORTIONAL, audit: None,
+}
+
+async fn handle(cx: &Context<'_>, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
     // The log is described only once, so that a small request cannot produce a huge response.
     let mut log = Some(describe_metadata_log(cx).await);
     let topics = request.topics.into_iter().map(|topic| {

@@ -10,10 +10,18 @@ use chronik_protocol::types::TopicName;
 
 use super::Context;
 use super::topic_metadata::{fenced_brokers, offline_replicas};
+use crate::handlers::prelude::*;
 use crate::handlers::{operations, wire_ids, wire_name};
 use crate::topics::{META, META_ID, is_internal};
 
-pub(crate) fn handle(cx: &Context<'_>, request: DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
+define_api! {
+    DescribeTopicPartitionsRequest => handle;
+    handled_by: AnyBroker, listeners: BrokerOnly, scheduling: Sequential, reads: Quorum, throttling: Always,
+    permission: "DESCRIBE on the topic", guard: guard,
+    cost: |r, image| if r.topics.is_empty() { image.partition_count() as usize } else { 0 }, audit: None,
+}
+
+fn handle(cx: &Context<'_>, request: DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
     let image = cx.broker.controller.image();
     let max_limit = cx.broker.settings.config().max_request_partition_size_limit;
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(1).clamp(1, max_limit);
@@ -136,4 +144,30 @@ fn describe_meta(cx: &Context<'_>, image: &Image) -> DescribeTopicPartitionsResp
         .with_is_internal(true)
         .with_partitions(vec![partition])
         .with_topic_authorized_operations(operations::ON_TOPIC)
+}
+
+fn guard(mut request: DescribeTopicPartitionsRequest, access: &Arc<Access>) -> Guarded<DescribeTopicPartitionsRequest> {
+    let wants_all_topics = request.topics.is_empty();
+    let denied = take_denied(&mut request.topics, |topic| access.authorize_topic(Operation::Describe, &topic.name));
+    let denied_topics = denied.into_iter().map(|topic| {
+        let response = DescribeTopicPartitionsResponseTopic::default().with_error_code(TOPIC_DENIED);
+        response.with_name(Some(topic.name)).with_topic_authorized_operations(i32::MIN)
+    });
+    let denied_topics: Vec<_> = denied_topics.collect();
+    if request.topics.is_empty() && !wants_all_topics {
+        // Every topic was denied. The request cannot be passed on, because an empty list means all topics.
+        return Err(DescribeTopicPartitionsResponse::default().with_topics(denied_topics).with_next_cursor(None));
+    }
+    let access = access.clone();
+    Ok(Allowed::with(request, move |response| {
+        let name = |topic: &DescribeTopicPartitionsResponseTopic| {
+            topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default()
+        };
+        response.topics.retain(|topic| access.can_describe_topic(&name(topic)));
+        for topic in &mut response.topics {
+            topic.topic_authorized_operations =
+                access.authorized_operations(topic.topic_authorized_operations, ResourceType::Topic, &name(topic));
+        }
+        response.topics.extend(denied_topics);
+    }))
 }

@@ -6,6 +6,7 @@ use chronik_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinat
 use tracing::warn;
 
 use super::Context;
+use crate::handlers::prelude::*;
 use crate::handlers::text;
 use crate::lifecycle::NodeEndpoint;
 
@@ -17,7 +18,14 @@ const TRANSACTION: i8 = 1;
 
 type CoordinatorLookup = Result<NodeEndpoint, (ErrorCode, &'static str)>;
 
-pub(crate) fn handle(cx: &Context<'_>, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
+define_api! {
+    FindCoordinatorRequest => handle;
+    handled_by: AnyBroker, listeners: BrokerOnly, scheduling: Sequential, reads: Quorum, throttling: Always,
+    permission: "DESCRIBE on the group or the transactional ID", guard: guard,
+    cost: |_, _| cost::PROPORTIONAL, audit: None,
+}
+
+fn handle(cx: &Context<'_>, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
     let image = cx.broker.controller.image();
     let brokers = match request.key_type {
         GROUP => Ok(cx.broker.advertised.unfenced_brokers(&image, cx.origin)),
@@ -76,4 +84,32 @@ fn reject_transactional_producer(cx: &Context<'_>) -> (ErrorCode, &'static str) 
         _ => ErrorCode::InvalidRequest,
     };
     (error, "this broker does not support transactions")
+}
+
+fn guard(mut request: FindCoordinatorRequest, access: &Arc<Access>) -> Guarded<FindCoordinatorRequest> {
+    let is_group = request.key_type == GROUP;
+    let is_allowed = |key: &str| match is_group {
+        true => access.authorize_group(Operation::Describe, key),
+        false => access.authorize_transactional_id(Operation::Describe, key),
+    };
+    let error = match is_group {
+        true => ErrorCode::GroupAuthorizationFailed,
+        false => ErrorCode::TransactionalIdAuthorizationFailed,
+    };
+    if access.version < FIRST_BATCHED {
+        return match is_allowed(&request.key) {
+            true => Ok(Allowed::whole(request)),
+            false => {
+                let response = FindCoordinatorResponse::default().with_error_code(error.code());
+                Err(response.with_error_message(None).with_node_id(BrokerId(-1)).with_port(-1))
+            }
+        };
+    }
+    let denied = take_denied(&mut request.coordinator_keys, |key| is_allowed(key));
+    Ok(Allowed::with(request, move |response| {
+        response.coordinators.extend(denied.into_iter().map(|key| {
+            let coordinator = Coordinator::default().with_key(key).with_error_code(error.code());
+            coordinator.with_error_message(None).with_node_id(BrokerId(-1)).with_port(-1)
+        }));
+    }))
 }

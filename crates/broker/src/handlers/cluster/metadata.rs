@@ -3,6 +3,7 @@
 
 use std::collections::HashSet;
 
+use chronik_metadata::{Image, Topic};
 use chronik_protocol::Uuid;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -14,19 +15,38 @@ use super::Context;
 use super::all_topics::{AllTopics, CacheableMetadata};
 use super::auto_create::AutoCreator;
 use super::topic_metadata::{describe, fenced_brokers, meta_topic};
+use crate::handlers::prelude::*;
 use crate::handlers::{operations, text, wire_name};
 use crate::offload::offload_if_many;
 use crate::topics;
 
+/// The first version with the `allow_auto_topic_creation` field.
+const FIRST_WITH_AUTO_CREATE_FLAG: i16 = 4;
+
 /// Converts the empty topic list of a v0 request, which means all topics, to the null that later versions use. Must run
 /// before authorization, which can leave the list empty.
-pub(crate) fn normalize_topic_list(request: &mut MetadataRequest, version: i16) {
+fn normalize_topic_list(request: &mut MetadataRequest, version: i16) {
     if version == 0 && request.topics.as_ref().is_some_and(Vec::is_empty) {
         request.topics = None;
     }
 }
 
-pub(crate) async fn handle<'a>(cx: &Context<'a>, request: MetadataRequest) -> CacheableMetadata<'a> {
+define_api! {
+    MetadataRequest => async normalize_and_handle;
+    handled_by: AnyBroker, listeners: BrokerOnly, scheduling: Sequential, reads: Quorum, throttling: Always,
+    permission: "DESCRIBE on the topic; to auto-create a topic, also CREATE on the topic or the cluster", guard: guard,
+    cost: described_partitions, audit: None,
+}
+
+async fn normalize_and_handle<'a>(cx: &Context<'a>, mut request: MetadataRequest) -> CacheableMetadata<'a> {
+    // If there is an authorizer, the guard has already normalized the list.
+    if cx.access.is_none() {
+        normalize_topic_list(&mut request, cx.version());
+    }
+    handle(cx, request).await
+}
+
+async fn handle<'a>(cx: &Context<'a>, request: MetadataRequest) -> CacheableMetadata<'a> {
     let operations = operations::on_topic(request.include_topic_authorized_operations);
     let topics = match request.topics.as_deref() {
         None => Vec::new(),
@@ -138,4 +158,63 @@ fn by_id(cx: &Context<'_>, id: Uuid, operations: i32) -> MetadataResponseTopic {
             .with_topic_id(id)
             .with_topic_authorized_operations(operations::NOT_REQUESTED),
     }
+}
+
+fn guard(mut request: MetadataRequest, access: &Arc<Access>) -> Guarded<MetadataRequest> {
+    normalize_topic_list(&mut request, access.version);
+    // A response that needs no filtering can come from the cache.
+    if access.is_super_user() {
+        return Ok(Allowed::whole(request));
+    }
+    let (denied, access) = (take_denied_topics(access, &mut request), access.clone());
+    Ok(Allowed::with(request, move |response| {
+        filter_metadata(&access, response);
+        response.topics.extend(denied);
+    }))
+}
+
+/// Removes unauthorized topics from a Metadata request and returns their error responses. A topic is unauthorized if
+/// the principal may not describe it, or if the request would auto-create it without `Create` permission. Without
+/// `Describe` permission, the error does not reveal whether a topic name exists.
+fn take_denied_topics(access: &Access, request: &mut MetadataRequest) -> Vec<MetadataResponseTopic> {
+    let creates = access.version < FIRST_WITH_AUTO_CREATE_FLAG || request.allow_auto_topic_creation;
+    let may_create = |name: &str| {
+        !(creates && access.would_auto_create(name))
+            || access.is_allowed_on_cluster(Operation::Create)
+            || access.authorize_topic(Operation::Create, name)
+    };
+    let Some(topics) = &mut request.topics else { return Vec::new() };
+    let denied = take_denied(topics, |topic| match topic.name.as_deref().filter(|name| !name.is_empty()) {
+        Some(name) => access.authorize_topic(Operation::Describe, name) && may_create(name),
+        // An unknown topic ID is passed to the handler unchecked. If the topic is created in the meantime,
+        // `filter_metadata` removes it from the response unless the principal may describe it.
+        None => access.topic_name(topic.topic_id).is_none_or(|name| access.authorize_topic(Operation::Describe, &name)),
+    });
+    let to_response = |topic: MetadataRequestTopic| {
+        let response = MetadataResponseTopic::default().with_error_code(TOPIC_DENIED).with_name(topic.name);
+        response.with_topic_id(topic.topic_id).with_topic_authorized_operations(i32::MIN)
+    };
+    denied.into_iter().map(to_response).collect()
+}
+
+/// Removes the topics that the principal may not describe from a Metadata response, and restricts the
+/// authorized-operations fields to the permitted operations.
+fn filter_metadata(access: &Access, response: &mut MetadataResponse) {
+    let name = |topic: &MetadataResponseTopic| topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
+    response.topics.retain(|topic| topic.name.is_none() || access.can_describe_topic(&name(topic)));
+    for topic in &mut response.topics {
+        topic.topic_authorized_operations =
+            access.authorized_operations(topic.topic_authorized_operations, ResourceType::Topic, &name(topic));
+    }
+    response.cluster_authorized_operations =
+        access.authorized_cluster_operations(response.cluster_authorized_operations);
+}
+
+/// Counts the partitions of the requested topics. The handler decides for a request for all topics, which is cheap if
+/// its response is cached.
+fn described_partitions(request: &MetadataRequest, image: &Image) -> usize {
+    let topics = request.topics.iter().flatten().filter_map(|topic| {
+        topic.name.as_ref().and_then(|name| image.topic(name)).or_else(|| image.topic_by_id(topic.topic_id))
+    });
+    topics.map(Topic::partitions).map(<[_]>::len).sum()
 }

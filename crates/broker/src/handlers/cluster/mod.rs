@@ -4,12 +4,12 @@
 mod all_topics;
 pub(crate) mod api_versions;
 mod auto_create;
-pub(crate) mod describe_cluster;
-pub(crate) mod describe_quorum;
-pub(crate) mod describe_topic_partitions;
-pub(crate) mod find_coordinator;
-pub(crate) mod metadata;
-pub(crate) mod sasl;
+mod describe_cluster;
+mod describe_quorum;
+mod describe_topic_partitions;
+mod find_coordinator;
+mod metadata;
+mod sasl;
 mod topic_metadata;
 
 use std::sync::Arc;

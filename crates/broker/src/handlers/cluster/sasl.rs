@@ -2,15 +2,33 @@
 //! exchange: the listener does not use SASL, or the client has already authenticated.
 
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
+use chronik_protocol::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
 
+use super::Context;
+use crate::handlers::prelude::*;
 use crate::handlers::text;
 
-pub(crate) fn handshake() -> SaslHandshakeResponse {
+define_api! {
+    SaslHandshakeRequest => handshake;
+    handled_by: AnyBroker, listeners: All, scheduling: Sequential, reads: Local, throttling: Never,
+    permission: "", guard: allow_all,
+    cost: |_, _| cost::PROPORTIONAL, audit: None,
+}
+
+fn handshake(_: &Context<'_>, _: SaslHandshakeRequest) -> SaslHandshakeResponse {
     SaslHandshakeResponse::default().with_error_code(ErrorCode::IllegalSaslState.code())
 }
 
-pub(crate) fn authenticate() -> SaslAuthenticateResponse {
+define_api! {
+    SaslAuthenticateRequest => authenticate;
+    handled_by: AnyBroker, listeners: All, scheduling: Sequential, reads: Local, throttling: Never,
+    permission: "", guard: allow_all,
+    cost: |_, _| cost::PROPORTIONAL, audit: None,
+}
+
+fn authenticate(_: &Context<'_>, _: SaslAuthenticateRequest) -> SaslAuthenticateResponse {
     SaslAuthenticateResponse::default()
         .with_error_code(ErrorCode::IllegalSaslState.code())
         .with_error_message(Some(text("SaslAuthenticate request received after successful authentication")))

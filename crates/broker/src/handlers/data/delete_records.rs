@@ -15,6 +15,7 @@ use tracing::warn;
 
 use super::Context;
 use super::leadership::{Leadership, confirmed_offsets};
+use crate::handlers::prelude::*;
 use crate::partitions::{ListedOffsets, Partition, Partitions};
 use crate::reconciler::Stage;
 use crate::topics::{self, ResolvedTopic};
@@ -22,7 +23,22 @@ use crate::topics::{self, ResolvedTopic};
 /// The special offset that deletes all records below the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+define_api! {
+    DeleteRecordsRequest => async handle;
+    handled_by: PartitionLeader, listeners: BrokerOnly, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "DELETE on the topic", guard: guard,
+    cost: |r, _| cost::LOG * r.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>(), audit: audit!(
+        |r, _| r.topics.iter().flat_map(|t| {
+            let label = |index| partition_label(&t.name, index);
+            t.partitions.iter().map(move |p| (label(p.partition_index), json!({ "before_offset": p.offset })))
+        }),
+        |r, _| r.topics.iter().flat_map(|t| {
+            t.partitions.iter().map(|p| (partition_label(&t.name, p.partition_index), p.error_code))
+        })
+    ),
+}
+
+async fn handle(cx: &Context<'_>, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let (mut topics, mut controller_error, mut leadership) = (Vec::with_capacity(request.topics.len()), None, None);
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -111,4 +127,20 @@ async fn find(cx: &Context<'_>, image: &Image, topic: &str, index: i32) -> Resul
         )),
         ResolvedTopic::Topic(_) | ResolvedTopic::Meta => Err(ErrorCode::InvalidTopicException),
     }
+}
+
+fn guard(mut request: DeleteRecordsRequest, access: &Arc<Access>) -> Guarded<DeleteRecordsRequest> {
+    let denied = take_denied(&mut request.topics, |topic| access.authorize_topic(Operation::Delete, &topic.name));
+    Ok(Allowed::with(request, |response| {
+        response.topics.extend(denied.into_iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|partition| {
+                DeleteRecordsPartitionResult::default()
+                    .with_partition_index(partition.partition_index)
+                    .with_low_watermark(-1)
+                    .with_error_code(TOPIC_DENIED)
+            });
+            let partitions = partitions.collect();
+            DeleteRecordsTopicResult::default().with_name(topic.name).with_partitions(partitions)
+        }));
+    }))
 }

@@ -29,6 +29,7 @@ use crate::backpressure::FetchReservation;
 use crate::handlers::data::fetch_session::{
     FetchKind, LastSentOffsets, NO_OFFSETS_SENT, SessionOwner, Target, TargetKey, Targets,
 };
+use crate::handlers::prelude::*;
 use crate::handlers::wire_name;
 use crate::metrics::TopicTraffic;
 use crate::offload::offload_if_many;
@@ -116,7 +117,7 @@ fn is_from_node(broker: &Services, origin: &Origin, request: &FetchRequest) -> b
     (follower(request).is_some() || is_repair()) && is_node(&config, &image, &config.inter_broker.brokers, origin)
 }
 
-pub(crate) fn is_from_follower(broker: &Services, origin: &Origin, request: &FetchRequest) -> bool {
+fn is_from_follower(broker: &Services, origin: &Origin, request: &FetchRequest) -> bool {
     follower(request).is_some() && is_from_node(broker, origin, request)
 }
 
@@ -188,9 +189,20 @@ impl PartitionRead {
     }
 }
 
+define_api! {
+    FetchRequest => async handle;
+    handled_by: PartitionLeader, listeners: BrokerOnly, scheduling: LongPoll, reads: Local,
+    // A throttled follower would delay producers.
+    throttling: Unless(is_from_follower),
+    // The handler checks the ACLs each time it reads a partition, because they can change while a fetch is waiting or
+    // during a fetch session.
+    permission: "READ on the topic", guard: allow_all,
+    cost: |_, _| cost::DECIDED_BY_HANDLER, audit: None,
+}
+
 /// Handles a Fetch request. Returns the response and the log file ranges to send with zero-copy, in the order of their
 /// placeholders in the response.
-pub(crate) async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (FetchResponse, VecDeque<FileSlice>) {
+async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (FetchResponse, VecDeque<FileSlice>) {
     let none = VecDeque::new;
     let max_bytes =
         (request.max_bytes.min(i32::try_from(cx.broker.settings.config().fetch_max_bytes).unwrap_or(i32::MAX)).max(0)

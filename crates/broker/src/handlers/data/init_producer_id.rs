@@ -5,11 +5,20 @@ use chronik_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, 
 use tracing::warn;
 
 use super::Context;
+use crate::handlers::prelude::*;
 
 /// The value (-1) that an InitProducerId request uses for a missing producer ID or epoch.
 const NONE: i64 = -1;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: InitProducerIdRequest) -> InitProducerIdResponse {
+define_api! {
+    InitProducerIdRequest => async handle;
+    handled_by: AnyBroker, listeners: BrokerOnly, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "WRITE on the transactional ID; without a transactional ID, IDEMPOTENT_WRITE on the cluster or WRITE \
+        on any topic", guard: guard,
+    cost: |_, _| cost::PROPORTIONAL, audit: None,
+}
+
+async fn handle(cx: &Context<'_>, request: InitProducerIdRequest) -> InitProducerIdResponse {
     match producer_id(cx, &request).await {
         Ok((id, epoch)) => {
             InitProducerIdResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(epoch)
@@ -37,4 +46,26 @@ async fn producer_id(cx: &Context<'_>, request: &InitProducerIdRequest) -> Resul
         // version retry on it.
         ErrorCode::CoordinatorLoadInProgress
     })
+}
+
+fn guard(request: InitProducerIdRequest, access: &Arc<Access>) -> Guarded<InitProducerIdRequest> {
+    let error = match &request.transactional_id {
+        Some(id) if access.authorize_transactional_id(Operation::Write, id) => None,
+        Some(_) => Some(ErrorCode::TransactionalIdAuthorizationFailed),
+        // `Write` on any topic is sufficient for idempotent producing (KIP-679).
+        None if access.is_allowed_on_any_topic(Operation::Write)
+            || access.authorize_cluster(Operation::IdempotentWrite) =>
+        {
+            None
+        }
+        None => Some(ErrorCode::ClusterAuthorizationFailed),
+    };
+    let error_response = |error: ErrorCode| {
+        let response = InitProducerIdResponse::default().with_error_code(error.code());
+        response.with_producer_id(ProducerId(-1)).with_producer_epoch(-1)
+    };
+    match error {
+        None => Ok(Allowed::whole(request)),
+        Some(error) => Err(error_response(error)),
+    }
 }

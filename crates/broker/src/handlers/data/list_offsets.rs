@@ -17,6 +17,7 @@ use tracing::warn;
 
 use super::Context;
 use super::leadership::{Leadership, confirmed_offsets};
+use crate::handlers::prelude::*;
 use crate::partitions::{ListedOffsets, Readable};
 use crate::topics;
 
@@ -33,7 +34,14 @@ const LATEST_TIERED: i64 = -5;
 /// Requests the first offset that awaits upload to tiered storage (KIP-1023). The result is always -1.
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: ListOffsetsRequest) -> ListOffsetsResponse {
+define_api! {
+    ListOffsetsRequest => async handle;
+    handled_by: PartitionLeader, listeners: BrokerOnly, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "DESCRIBE on the topic", guard: guard,
+    cost: estimate_cost, audit: None,
+}
+
+async fn handle(cx: &Context<'_>, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let image = cx.broker.controller.image();
     // Count the occurrences of each partition to detect duplicates.
     let mut counts = HashMap::<&str, HashMap<i32, u32>>::new();
@@ -138,4 +146,26 @@ fn first_version_of(timestamp: i64) -> i16 {
         EARLIEST_PENDING_UPLOAD => 11,
         _ => 0,
     }
+}
+
+fn guard(mut request: ListOffsetsRequest, access: &Arc<Access>) -> Guarded<ListOffsetsRequest> {
+    let denied = take_denied(&mut request.topics, |topic| access.authorize_topic(Operation::Describe, &topic.name));
+    Ok(Allowed::with(request, |response| {
+        response.topics.extend(denied.into_iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|partition| {
+                ListOffsetsPartitionResponse::default()
+                    .with_partition_index(partition.partition_index)
+                    .with_error_code(TOPIC_DENIED)
+            });
+            let partitions = partitions.collect();
+            ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions)
+        }));
+    }))
+}
+
+fn estimate_cost(request: &ListOffsetsRequest, _: &Image) -> usize {
+    let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+    // A lookup by timestamp reads and decompresses records.
+    let searches_records = partitions.clone().any(|partition| matches!(partition.timestamp, MAX_TIMESTAMP | 0..));
+    if searches_records { cost::UNBOUNDED } else { cost::LOG * partitions.count() }
 }

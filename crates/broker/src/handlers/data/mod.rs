@@ -1,14 +1,14 @@
 //! Handlers for the data path: producing, fetching and deleting records, offset lookups and producer IDs.
 
 mod current_leader;
-pub(crate) mod delete_records;
-pub(crate) mod fetch;
+mod delete_records;
+mod fetch;
 mod fetch_session;
-pub(crate) mod init_producer_id;
+mod init_producer_id;
 mod leadership;
-pub(crate) mod list_offsets;
-pub(crate) mod offset_for_leader_epoch;
-pub(crate) mod produce;
+mod list_offsets;
+mod offset_for_leader_epoch;
+mod produce;
 mod producer_ids;
 
 use std::sync::Arc;

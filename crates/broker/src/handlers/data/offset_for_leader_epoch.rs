@@ -8,9 +8,17 @@ use chronik_protocol::messages::offset_for_leader_epoch_response::{EpochEndOffse
 use chronik_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
 use super::Context;
+use crate::handlers::prelude::*;
 use crate::topics;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
+define_api! {
+    OffsetForLeaderEpochRequest => async handle;
+    handled_by: PartitionLeader, listeners: BrokerOnly, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "DESCRIBE on the topic", guard: guard,
+    cost: |r, _| cost::LOG * r.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>(), audit: None,
+}
+
+async fn handle(cx: &Context<'_>, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
     let image = cx.broker.controller.image();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
@@ -42,4 +50,20 @@ async fn look_up(
     partition.check_epoch(requested.current_leader_epoch)?;
     let (epoch, end_offset) = partition.end_offset_for_epoch(requested.leader_epoch);
     Ok(EpochEndOffset::default().with_leader_epoch(epoch).with_end_offset(end_offset))
+}
+
+fn guard(mut request: OffsetForLeaderEpochRequest, access: &Arc<Access>) -> Guarded<OffsetForLeaderEpochRequest> {
+    // Unlike in Kafka, ClusterAction is not sufficient, because followers do not send this request.
+    let denied = take_denied(&mut request.topics, |topic| access.authorize_topic(Operation::Describe, &topic.topic));
+    Ok(Allowed::with(request, |response| {
+        response.topics.extend(denied.into_iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|partition| {
+                let result =
+                    EpochEndOffset::default().with_partition(partition.partition).with_error_code(TOPIC_DENIED);
+                result.with_leader_epoch(-1).with_end_offset(-1)
+            });
+            let partitions = partitions.collect();
+            OffsetForLeaderTopicResult::default().with_topic(topic.topic).with_partitions(partitions)
+        }));
+    }))
 }

@@ -21,6 +21,7 @@ use tokio::time::{Duration, Instant, timeout_at};
 use super::leadership::confirm_leadership;
 use super::{Context, current_leader};
 use crate::budget::OverBudget;
+use crate::handlers::prelude::*;
 use crate::handlers::text;
 use crate::partitions::{Partitions, ProduceError, produce_rules};
 use crate::quotas::QuotaType;
@@ -43,7 +44,7 @@ const RETRIABLE_ERRORS: [ErrorCode; 7] = [
 /// that takes far longer.
 const MAX_WORKER_BATCH_BYTES: usize = 4 << 20;
 
-pub(crate) enum ProduceReply {
+enum ProduceReply {
     Response(ProduceResponse),
     NoResponse,
     Close(String),
@@ -67,7 +68,14 @@ type AssumedLeadership = (PartitionKey, LeaderEpoch);
 /// The response for one topic, with the pending responses of its partitions.
 type PendingTopic = (TopicProduceResponse, Vec<PendingPartition>);
 
-pub(crate) async fn handle(cx: &Context<'_>, request: ProduceRequest) -> ProduceReply {
+define_api! {
+    ProduceRequest => async handle;
+    handled_by: PartitionLeader, listeners: BrokerOnly, scheduling: Pipelined, reads: Local, throttling: Always,
+    permission: "WRITE on the topic", guard: guard,
+    cost: |_, _| cost::DECIDED_BY_HANDLER, audit: None,
+}
+
+async fn handle(cx: &Context<'_>, request: ProduceRequest) -> ProduceReply {
     let acks = match request.acks {
         _ if has_duplicate_partitions(&request) => Err(ErrorCode::InvalidRequest),
         0 => Ok(Acks::None),
@@ -318,4 +326,47 @@ fn invalid(e: &validate::InvalidBatch) -> ProduceRejection {
             .with_batch_index_error_message(Some(text(r.message.to_string())))
     });
     ProduceRejection { record_errors: errors.collect(), ..reject(e.error_code(), Some(e.to_string())) }
+}
+
+fn guard(mut request: ProduceRequest, access: &Arc<Access>) -> Guarded<ProduceRequest> {
+    let denied = take_denied_topics(access, &mut request);
+    Ok(match denied.is_empty() {
+        true => Allowed::whole(request),
+        false => Allowed::with(request, |response| response.responses.extend(denied)),
+    })
+}
+
+/// Removes the topics that the principal may not write to, or whose topic ID is unknown, and returns their error
+/// responses.
+fn take_denied_topics(access: &Access, request: &mut ProduceRequest) -> Vec<TopicProduceResponse> {
+    let denied = take_denied_with_errors(&mut request.topic_data, |topic| {
+        access.authorize_topic_by_name_or_id(Operation::Write, &topic.name, topic.topic_id)
+    });
+    let partition_error = |index, error| {
+        let response = PartitionProduceResponse::default().with_index(index).with_error_code(error);
+        response.with_base_offset(-1).with_log_append_time_ms(-1).with_log_start_offset(-1).with_error_message(None)
+    };
+    let responses = denied.into_iter().map(|(topic, error)| {
+        let partitions = topic.partition_data.iter().map(|data| partition_error(data.index, error)).collect();
+        let named = TopicProduceResponse::default().with_name(topic.name).with_topic_id(topic.topic_id);
+        named.with_partition_responses(partitions)
+    });
+    responses.collect()
+}
+
+impl Output<ProduceResponse> for ProduceReply {
+    type Body = ProduceResponse;
+
+    fn finish(self, finisher: Finisher<ProduceResponse>) -> Outcome<ProduceResponse> {
+        match self {
+            ProduceReply::Response(response) => response.finish(finisher),
+            // The guard has denied a topic. With `acks=0`, closing the connection is the only way to report that.
+            ProduceReply::NoResponse if finisher.is_some() => {
+                let reason = "produce request with acks=0 rejected: unknown topic or topic authorization failed";
+                Outcome::Close(reason.to_owned())
+            }
+            ProduceReply::NoResponse => Outcome::NoResponse,
+            ProduceReply::Close(reason) => Outcome::Close(reason),
+        }
+    }
 }

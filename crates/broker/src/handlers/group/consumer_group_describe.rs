@@ -14,6 +14,7 @@ use chronik_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDesc
 use super::Context;
 use super::has_consumer_protocol;
 use crate::groups::DescribeGroupError;
+use crate::handlers::prelude::*;
 use crate::handlers::{operations, text, wire_name};
 
 /// The first version that reports which rebalance protocol each member uses (KIP-1099).
@@ -22,7 +23,14 @@ const FIRST_WITH_MEMBER_TYPE: i16 = 1;
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
-pub(crate) fn handle(cx: &Context<'_>, request: ConsumerGroupDescribeRequest) -> ConsumerGroupDescribeResponse {
+define_api! {
+    ConsumerGroupDescribeRequest => handle;
+    handled_by: Coordinator, listeners: BrokerOnly, scheduling: Sequential, reads: Quorum, throttling: Always,
+    permission: "DESCRIBE on the group", guard: guard,
+    cost: |r, _| cost::RESOURCE * r.group_ids.len(), audit: None,
+}
+
+fn handle(cx: &Context<'_>, request: ConsumerGroupDescribeRequest) -> ConsumerGroupDescribeResponse {
     if !has_consumer_protocol(cx) {
         let unsupported = |group_id| {
             DescribedGroup::default().with_group_id(group_id).with_error_code(ErrorCode::UnsupportedVersion.code())
@@ -104,4 +112,35 @@ fn assignment(image: &Image, assignment: Assignment) -> WireAssignment {
         Some(named.with_partitions(partitions))
     });
     WireAssignment::default().with_topic_partitions(topics.collect())
+}
+
+fn guard(mut request: ConsumerGroupDescribeRequest, access: &Arc<Access>) -> Guarded<ConsumerGroupDescribeRequest> {
+    let denied = take_denied(&mut request.group_ids, |group_id| access.authorize_group(Operation::Describe, group_id));
+    let access = access.clone();
+    Ok(Allowed::with(request, move |response| {
+        let may_describe_topics = |member: &Member| {
+            let assigned = [&member.assignment, &member.target_assignment];
+            let assigned = assigned
+                .into_iter()
+                .flat_map(|assignment| assignment.topic_partitions.iter().map(|topic| &topic.topic_name));
+            let mut names = member.subscribed_topic_names.iter().chain(assigned);
+            names.all(|name| access.authorize_topic(Operation::Describe, name))
+        };
+        for group in &mut response.groups {
+            if !group.members.iter().all(may_describe_topics) {
+                let message = "The group has described topic(s) that the client is not authorized to describe.";
+                *group = consumer_group_error(std::mem::take(&mut group.group_id), TOPIC_DENIED)
+                    .with_error_message(Some(text(message)));
+            }
+            group.authorized_operations =
+                access.authorized_operations(group.authorized_operations, ResourceType::Group, &group.group_id);
+        }
+        let denied = denied.into_iter().map(|group_id| consumer_group_error(group_id, GROUP_DENIED));
+        response.groups.extend(denied);
+    }))
+}
+
+fn consumer_group_error(group_id: chronik_protocol::messages::GroupId, error: i16) -> DescribedGroup {
+    let group = DescribedGroup::default().with_group_id(group_id).with_error_message(None);
+    group.with_error_code(error).with_authorized_operations(i32::MIN)
 }

@@ -8,6 +8,7 @@ use chronik_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHea
 
 use super::Context;
 use super::{has_consumer_protocol, owned};
+use crate::handlers::prelude::*;
 use crate::handlers::text;
 
 /// The first version in which the client generates its member ID (KIP-1082).
@@ -15,7 +16,14 @@ const FIRST_WITH_MEMBER_ID: i16 = 1;
 /// The `rebalance_timeout_ms` value that means unchanged since the last heartbeat.
 const UNCHANGED: i32 = -1;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
+define_api! {
+    ConsumerGroupHeartbeatRequest => async handle;
+    handled_by: Coordinator, listeners: BrokerOnly, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "READ on the group and DESCRIBE on the topics", guard: guard,
+    cost: |_, _| cost::PROPORTIONAL, audit: None,
+}
+
+async fn handle(cx: &Context<'_>, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
     if !has_consumer_protocol(cx) {
         return ConsumerGroupHeartbeatResponse::default().with_error_code(ErrorCode::UnsupportedVersion.code());
     }
@@ -66,4 +74,18 @@ fn assignment(assignment: Assignment) -> WireAssignment {
         TopicPartitions::default().with_topic_id(topic_id).with_partitions(partitions.into_iter().collect())
     });
     WireAssignment::default().with_topic_partitions(topics.collect())
+}
+
+fn guard(request: ConsumerGroupHeartbeatRequest, access: &Arc<Access>) -> Guarded<ConsumerGroupHeartbeatRequest> {
+    let response = ConsumerGroupHeartbeatResponse::default().with_error_message(None);
+    if !access.authorize_group(Operation::Read, &request.group_id) {
+        return Err(response.with_error_code(GROUP_DENIED));
+    }
+    // Only topics subscribed by name are checked here. A regex subscription matches only topics that the member may
+    // describe.
+    let mut names = request.subscribed_topic_names.iter().flatten();
+    match names.all(|name| access.authorize_topic(Operation::Describe, name)) {
+        true => Ok(Allowed::whole(request)),
+        false => Err(response.with_error_code(TOPIC_DENIED)),
+    }
 }

@@ -8,13 +8,21 @@ use chronik_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, 
 
 use super::Context;
 use crate::groups::{DescribeGroupError, GroupDescription};
+use crate::handlers::prelude::*;
 use crate::handlers::{operations, text};
 
 /// The first version that returns `GROUP_ID_NOT_FOUND` for a missing group (KIP-1043). Earlier versions report the
 /// group as `Dead`.
 const FIRST_WITH_NOT_FOUND: i16 = 6;
 
-pub(crate) fn handle(cx: &Context<'_>, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+define_api! {
+    DescribeGroupsRequest => handle;
+    handled_by: Coordinator, listeners: BrokerOnly, scheduling: Sequential, reads: Quorum, throttling: Always,
+    permission: "DESCRIBE on the group", guard: guard,
+    cost: |r, _| cost::RESOURCE * r.groups.len(), audit: None,
+}
+
+fn handle(cx: &Context<'_>, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
     let operations = operations::on_group(request.include_authorized_operations);
     let mut seen = HashSet::new();
     // Duplicate group IDs are described only once, so that a small request cannot produce a huge response.
@@ -61,4 +69,19 @@ fn error_group(group_id: GroupId, error: DescribeGroupError, version: i16) -> De
     dead.with_group_id(group_id)
         .with_error_code(ErrorCode::GroupIdNotFound.code())
         .with_error_message(Some(text(message)))
+}
+
+fn guard(mut request: DescribeGroupsRequest, access: &Arc<Access>) -> Guarded<DescribeGroupsRequest> {
+    let denied = take_denied(&mut request.groups, |group_id| access.authorize_group(Operation::Describe, group_id));
+    let access = access.clone();
+    Ok(Allowed::with(request, move |response| {
+        for group in &mut response.groups {
+            group.authorized_operations =
+                access.authorized_operations(group.authorized_operations, ResourceType::Group, &group.group_id);
+        }
+        response.groups.extend(denied.into_iter().map(|group_id| {
+            let group = DescribedGroup::default().with_group_id(group_id).with_error_message(None);
+            group.with_error_code(GROUP_DENIED).with_authorized_operations(i32::MIN)
+        }));
+    }))
 }

@@ -5,8 +5,16 @@ use chronik_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
 use super::Context;
 use super::code;
+use crate::handlers::prelude::*;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: HeartbeatRequest) -> HeartbeatResponse {
+define_api! {
+    HeartbeatRequest => async handle;
+    handled_by: Coordinator, listeners: BrokerOnly, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "READ on the group", guard: group_acl!(Read),
+    cost: |_, _| cost::PROPORTIONAL, audit: None,
+}
+
+async fn handle(cx: &Context<'_>, request: HeartbeatRequest) -> HeartbeatResponse {
     let result = if request.group_id.is_empty() {
         Err(ErrorCode::InvalidGroupId)
     } else {

@@ -9,6 +9,7 @@ use chronik_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 
 use super::Context;
 use super::owned;
+use crate::handlers::prelude::*;
 use crate::handlers::text;
 
 /// The first version with a rebalance timeout. Earlier versions use the session timeout instead.
@@ -20,7 +21,14 @@ const FIRST_WITHOUT_PROTOCOL: i16 = 7;
 /// The first version whose response can instruct the leader to skip the assignment (KIP-814).
 const FIRST_WITH_SKIP_ASSIGNMENT: i16 = 9;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: JoinGroupRequest) -> JoinGroupResponse {
+define_api! {
+    JoinGroupRequest => async handle;
+    handled_by: Coordinator, listeners: BrokerOnly, scheduling: LongPoll, reads: Local, throttling: Always,
+    permission: "READ on the group", guard: group_acl!(Read),
+    cost: |_, _| cost::PROPORTIONAL, audit: None,
+}
+
+async fn handle(cx: &Context<'_>, request: JoinGroupRequest) -> JoinGroupResponse {
     let version = cx.version();
     if request.group_id.is_empty() {
         return to_response(JoinResponse::rejected(request.member_id.to_string(), ErrorCode::InvalidGroupId), version);

@@ -7,12 +7,20 @@ use chronik_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
 use super::Context;
 use super::{code, owned};
+use crate::handlers::prelude::*;
 use crate::handlers::text;
 
 /// The first version that lists multiple members (KIP-345).
 const FIRST_BATCHED: i16 = 3;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: LeaveGroupRequest) -> LeaveGroupResponse {
+define_api! {
+    LeaveGroupRequest => async handle;
+    handled_by: Coordinator, listeners: BrokerOnly, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "READ on the group", guard: group_acl!(Read),
+    cost: |_, _| cost::PROPORTIONAL, audit: None,
+}
+
+async fn handle(cx: &Context<'_>, request: LeaveGroupRequest) -> LeaveGroupResponse {
     if request.group_id.is_empty() {
         return LeaveGroupResponse::default().with_error_code(ErrorCode::InvalidGroupId.code());
     }

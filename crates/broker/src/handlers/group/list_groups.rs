@@ -7,9 +7,17 @@ use chronik_protocol::messages::list_groups_response::ListedGroup;
 use chronik_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
 
 use super::Context;
+use crate::handlers::prelude::*;
 use crate::handlers::text;
 
-pub(crate) fn handle(cx: &Context<'_>, request: ListGroupsRequest) -> ListGroupsResponse {
+define_api! {
+    ListGroupsRequest => handle;
+    handled_by: Coordinator, listeners: BrokerOnly, scheduling: Sequential, reads: Quorum, throttling: Always,
+    permission: "DESCRIBE on the cluster or the group", guard: guard,
+    cost: |_, _| cost::UNBOUNDED, audit: None,
+}
+
+fn handle(cx: &Context<'_>, request: ListGroupsRequest) -> ListGroupsResponse {
     let to_set = |filter: &[StrBytes]| HashSet::from_iter(filter.iter().map(|entry| entry.to_ascii_lowercase()));
     let (types, states) = (to_set(&request.types_filter), to_set(&request.states_filter));
     let matches_filter =
@@ -28,4 +36,14 @@ pub(crate) fn handle(cx: &Context<'_>, request: ListGroupsRequest) -> ListGroups
         }
     }
     ListGroupsResponse::default().with_groups(groups)
+}
+
+fn guard(request: ListGroupsRequest, access: &Arc<Access>) -> Guarded<ListGroupsRequest> {
+    if access.is_allowed_on_cluster(Operation::Describe) {
+        return Ok(Allowed::whole(request));
+    }
+    let access = access.clone();
+    Ok(Allowed::with(request, move |response| {
+        response.groups.retain(|group| access.is_allowed(Operation::Describe, ResourceType::Group, &group.group_id));
+    }))
 }

@@ -1,17 +1,17 @@
 //! Handlers for group membership, group administration and committed offsets.
 
-pub(crate) mod consumer_group_describe;
-pub(crate) mod consumer_group_heartbeat;
-pub(crate) mod delete_groups;
-pub(crate) mod describe_groups;
-pub(crate) mod heartbeat;
-pub(crate) mod join_group;
-pub(crate) mod leave_group;
-pub(crate) mod list_groups;
-pub(crate) mod offset_commit;
-pub(crate) mod offset_delete;
-pub(crate) mod offset_fetch;
-pub(crate) mod sync_group;
+mod consumer_group_describe;
+mod consumer_group_heartbeat;
+mod delete_groups;
+mod describe_groups;
+mod heartbeat;
+mod join_group;
+mod leave_group;
+mod list_groups;
+mod offset_commit;
+mod offset_delete;
+mod offset_fetch;
+mod sync_group;
 
 use std::sync::Arc;
 

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, HashMap};
 
 use chronik_metadata::request::{CommitOffsets, NewOffset};
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
+use chronik_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use chronik_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use chronik_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
 use super::Context;
 use crate::groups::Committer;
+use crate::handlers::prelude::*;
 
 /// The last version in which the client can specify an offset retention time.
 const LAST_WITH_RETENTION: i16 = 4;
@@ -19,7 +20,14 @@ const FIRST_WITH_MEMBER_EPOCH: i16 = 9;
 /// with the same name.
 const FIRST_WITH_TOPIC_IDS: i16 = 10;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: OffsetCommitRequest) -> OffsetCommitResponse {
+define_api! {
+    OffsetCommitRequest => async handle;
+    handled_by: Coordinator, listeners: BrokerOnly, scheduling: Pipelined, reads: Local, throttling: Always,
+    permission: "READ on the group and the topic", guard: guard,
+    cost: |_, _| cost::PROPORTIONAL, audit: None,
+}
+
+async fn handle(cx: &Context<'_>, request: OffsetCommitRequest) -> OffsetCommitResponse {
     let image = cx.broker.controller.image();
     let by_topic_id = cx.version() >= FIRST_WITH_TOPIC_IDS;
     let max_metadata = cx.broker.settings.config().groups.offset_metadata_max_bytes;
@@ -85,4 +93,25 @@ fn new_offset(partition: OffsetCommitRequestPartition) -> NewOffset {
         leader_epoch: partition.committed_leader_epoch,
         metadata: partition.committed_metadata.map(|metadata| metadata.to_string()).unwrap_or_default(),
     }
+}
+
+fn guard(mut request: OffsetCommitRequest, access: &Arc<Access>) -> Guarded<OffsetCommitRequest> {
+    if !access.authorize_group(Operation::Read, &request.group_id) {
+        let topics = request.topics.into_iter().map(|topic| commit_error_response(topic, GROUP_DENIED));
+        return Err(OffsetCommitResponse::default().with_topics(topics.collect()));
+    }
+    let denied = take_denied_with_errors(&mut request.topics, |topic| {
+        access.authorize_topic_by_name_or_id(Operation::Read, &topic.name, topic.topic_id)
+    });
+    Ok(Allowed::with(request, |response| {
+        response.topics.extend(denied.into_iter().map(|(topic, error)| commit_error_response(topic, error)));
+    }))
+}
+
+fn commit_error_response(topic: OffsetCommitRequestTopic, error: i16) -> OffsetCommitResponseTopic {
+    let partitions = topic.partitions.iter().map(|partition| {
+        OffsetCommitResponsePartition::default().with_partition_index(partition.partition_index).with_error_code(error)
+    });
+    let partitions = partitions.collect();
+    OffsetCommitResponseTopic::default().with_name(topic.name).with_topic_id(topic.topic_id).with_partitions(partitions)
 }

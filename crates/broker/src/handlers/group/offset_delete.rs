@@ -8,8 +8,22 @@ use chronik_protocol::messages::offset_delete_response::{OffsetDeleteResponsePar
 use chronik_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
 use super::Context;
+use crate::handlers::prelude::*;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+define_api! {
+    OffsetDeleteRequest => async handle;
+    handled_by: Coordinator, listeners: BrokerOnly, scheduling: Sequential, reads: Local, throttling: Always,
+    permission: "DELETE on the group and READ on the topic", guard: guard,
+    cost: |_, _| cost::PROPORTIONAL, audit: audit!(
+        |r, _| {
+            let topics = comma_separated(r.topics.iter().map(|t| t.name.to_string()));
+            [(resource_label("GROUP", &r.group_id), json!({ "topics": topics }))]
+        },
+        |r, _| [(ALL_RESOURCES, r.error_code)]
+    ),
+}
+
+async fn handle(cx: &Context<'_>, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     let image = cx.broker.controller.image();
     let exists = |name: &str, index: i32| image.topic(name).is_some_and(|metadata| metadata.partition(index).is_some());
     let mut existing = BTreeMap::new();
@@ -39,4 +53,22 @@ pub(crate) async fn handle(cx: &Context<'_>, request: OffsetDeleteRequest) -> Of
         OffsetDeleteResponseTopic::default().with_name(name).with_partitions(partitions)
     });
     OffsetDeleteResponse::default().with_topics(topics.collect())
+}
+
+fn guard(mut request: OffsetDeleteRequest, access: &Arc<Access>) -> Guarded<OffsetDeleteRequest> {
+    if !access.authorize_group(Operation::Delete, &request.group_id) {
+        return Err(OffsetDeleteResponse::default().with_error_code(GROUP_DENIED));
+    }
+    let denied = take_denied(&mut request.topics, |topic| access.authorize_topic(Operation::Read, &topic.name));
+    Ok(Allowed::with(request, |response| {
+        response.topics.extend(denied.into_iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|partition| {
+                OffsetDeleteResponsePartition::default()
+                    .with_partition_index(partition.partition_index)
+                    .with_error_code(TOPIC_DENIED)
+            });
+            let partitions: Vec<_> = partitions.collect();
+            OffsetDeleteResponseTopic::default().with_name(topic.name).with_partitions(partitions)
+        }));
+    }))
 }

@@ -21,6 +21,7 @@ use chronik_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, TopicN
 use chronik_protocol::types::TopicId;
 
 use super::Context;
+use crate::handlers::prelude::*;
 use crate::handlers::{text, wire_name};
 
 /// The first version with a top-level error code.
@@ -36,7 +37,14 @@ type RequestedTopic = (TopicName, TopicId);
 /// A partition index and its committed offset, if any.
 type FetchedOffset<'a> = (i32, Option<&'a CommittedOffset>);
 
-pub(crate) async fn handle(cx: &Context<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
+define_api! {
+    OffsetFetchRequest => async handle;
+    handled_by: Coordinator, listeners: BrokerOnly, scheduling: Sequential, reads: Quorum, throttling: Always,
+    permission: "DESCRIBE on the group and the topic", guard: guard,
+    cost: fetched_offsets, audit: None,
+}
+
+async fn handle(cx: &Context<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
     let confirmed = confirm_image(cx).await;
     let image = cx.broker.controller.image();
     if cx.version() >= FIRST_BATCHED {
@@ -165,4 +173,95 @@ fn find<'a>(
 
 fn offset_metadata(committed: Option<&CommittedOffset>) -> StrBytes {
     text(committed.map_or("", CommittedOffset::metadata))
+}
+
+/// Requires `Describe` on the group and on each topic. A request for all of a group's offsets returns only the
+/// topics that the principal may describe.
+fn guard(mut request: OffsetFetchRequest, access: &Arc<Access>) -> Guarded<OffsetFetchRequest> {
+    if access.version >= FIRST_BATCHED {
+        return Ok(guard_groups(request, access));
+    }
+    let named = |topics: Vec<chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic>| {
+        topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect::<Vec<_>>()
+    };
+    if !access.authorize_group(Operation::Describe, &request.group_id) {
+        let response = OffsetFetchResponse::default();
+        return Err(match access.version >= FIRST_WITH_ERROR {
+            true => response.with_error_code(GROUP_DENIED),
+            false => {
+                response.with_topics(offset_error_responses(named(request.topics.unwrap_or_default()), GROUP_DENIED))
+            }
+        });
+    }
+    let may_describe = |name: &str| access.authorize_topic(Operation::Describe, name);
+    let denied = request.topics.as_mut().map(|topics| named(take_denied(topics, |topic| may_describe(&topic.name))));
+    let access = access.clone();
+    Ok(Allowed::with(request, move |response| match denied {
+        Some(denied) => response.topics.extend(offset_error_responses(denied, TOPIC_DENIED)),
+        None => response.topics.retain(|topic| access.can_describe_topic(&topic.name)),
+    }))
+}
+
+fn guard_groups(mut request: OffsetFetchRequest, access: &Arc<Access>) -> Allowed<OffsetFetchRequest> {
+    let denied = take_denied(&mut request.groups, |group| access.authorize_group(Operation::Describe, &group.group_id));
+    let denied: Vec<_> = denied.into_iter().map(|group| group.group_id).collect();
+    let mut denied_topics_by_group = HashMap::<_, Vec<_>>::new();
+    for group in &mut request.groups {
+        let Some(topics) = &mut group.topics else { continue };
+        let denied = take_denied_with_errors(topics, |topic| {
+            access.authorize_topic_by_name_or_id(Operation::Describe, &topic.name, topic.topic_id)
+        });
+        if !denied.is_empty() {
+            denied_topics_by_group.entry(group.group_id.clone()).or_default().extend(denied);
+        }
+    }
+    let access = access.clone();
+    Allowed::with(request, move |response| {
+        for group in &mut response.groups {
+            group.topics.retain(|topic| {
+                access.authorize_topic_by_name_or_id(Operation::Describe, &topic.name, topic.topic_id).is_ok()
+            });
+            let topics = denied_topics_by_group.remove(&group.group_id).unwrap_or_default();
+            group.topics.extend(topics.into_iter().map(|(topic, error)| {
+                let partitions = topic.partition_indexes.into_iter().map(|index| {
+                    OffsetFetchResponsePartitions::default()
+                        .with_partition_index(index)
+                        .with_committed_offset(-1)
+                        .with_error_code(error)
+                });
+                let partitions = partitions.collect();
+                let named = OffsetFetchResponseTopics::default().with_name(topic.name).with_topic_id(topic.topic_id);
+                named.with_partitions(partitions)
+            }));
+        }
+        response.groups.extend(
+            denied.into_iter().map(|group_id| {
+                OffsetFetchResponseGroup::default().with_group_id(group_id).with_error_code(GROUP_DENIED)
+            }),
+        );
+    })
+}
+
+fn offset_error_responses(
+    topics: Vec<(chronik_protocol::messages::TopicName, Vec<i32>)>,
+    error: i16,
+) -> Vec<OffsetFetchResponseTopic> {
+    let partition = |index| {
+        OffsetFetchResponsePartition::default()
+            .with_partition_index(index)
+            .with_committed_offset(-1)
+            .with_error_code(error)
+    };
+    let topic = |(name, indexes): (_, Vec<i32>)| {
+        let partitions = indexes.into_iter().map(partition).collect();
+        OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions)
+    };
+    topics.into_iter().map(topic).collect()
+}
+
+/// Counts the offsets of the groups for which the request asks for all topics.
+fn fetched_offsets(request: &OffsetFetchRequest, image: &Image) -> usize {
+    let batched = request.groups.iter().filter(|group| group.topics.is_none()).map(|group| &group.group_id);
+    let group_ids = batched.chain(request.topics.is_none().then_some(&request.group_id));
+    group_ids.filter_map(|group_id| image.group(group_id)).map(|group| group.offsets().len()).sum()
 }

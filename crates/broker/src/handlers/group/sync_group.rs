@@ -10,12 +10,20 @@ use chronik_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
 use super::Context;
 use super::owned;
+use crate::handlers::prelude::*;
 use crate::handlers::text;
 
 /// The first version in which a member sends the protocol type and name that it joined with (KIP-559).
 const FIRST_WITH_PROTOCOL: i16 = 5;
 
-pub(crate) async fn handle(cx: &Context<'_>, request: SyncGroupRequest) -> SyncGroupResponse {
+define_api! {
+    SyncGroupRequest => async handle;
+    handled_by: Coordinator, listeners: BrokerOnly, scheduling: LongPoll, reads: Local, throttling: Always,
+    permission: "READ on the group", guard: group_acl!(Read),
+    cost: |_, _| cost::PROPORTIONAL, audit: None,
+}
+
+async fn handle(cx: &Context<'_>, request: SyncGroupRequest) -> SyncGroupResponse {
     if request.group_id.is_empty() {
         return error_response(ErrorCode::InvalidGroupId);
     }
