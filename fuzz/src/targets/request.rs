@@ -32,7 +32,7 @@ pub(super) fn frame(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
 }
 
 macro_rules! bodies {
-    ($($name:ident)*) => {
+    ($($name:ident($request:ident) $versions:expr,)*) => {
         fn encode(body: &RequestBody, version: i16) -> Result<Bytes, ProtoError> {
             match body { $(RequestBody::$name(request) => request.to_bytes(version),)* }
         }
@@ -44,18 +44,7 @@ macro_rules! bodies {
     };
 }
 
-bodies! {
-    Produce Fetch ListOffsets Metadata FindCoordinator ApiVersions CreateTopics DeleteTopics DeleteRecords InitProducerId OffsetForLeaderEpoch
-    DescribeConfigs CreatePartitions DescribeCluster DescribeTopicPartitions
-    SaslHandshake SaslAuthenticate AlterUserScramCredentials
-    CreateDelegationToken RenewDelegationToken ExpireDelegationToken DescribeDelegationToken
-    OffsetCommit OffsetFetch JoinGroup Heartbeat LeaveGroup SyncGroup DescribeGroups ListGroups
-    AlterConfigs AlterReplicaLogDirs DescribeLogDirs DeleteGroups ElectLeaders IncrementalAlterConfigs AlterPartitionReassignments
-    ListPartitionReassignments OffsetDelete DescribeQuorum DescribeProducers UnregisterBroker
-    ConsumerGroupHeartbeat ConsumerGroupDescribe ListConfigResources
-    DescribeClientQuotas AlterClientQuotas UpdateFeatures
-    DescribeAcls CreateAcls DeleteAcls DescribeUserScramCredentials ListTransactions
-}
+chronik_protocol::with_apis!(bodies);
 
 fn quota_entry() -> alter_client_quotas_request::EntryData {
     alter_client_quotas_request::EntryData::default()
