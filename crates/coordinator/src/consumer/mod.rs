@@ -162,9 +162,10 @@ struct DirtyState {
 }
 
 impl ConsumerGroup {
-    /// Creates an empty group at epoch 0.
+    /// Creates an empty group with an empty target assignment at epoch 1. As in Kafka, the first assignment that is
+    /// computed has epoch 2.
     pub fn new() -> Self {
-        ConsumerGroup::default()
+        ConsumerGroup { epoch: 1, target_epoch: 1, ..ConsumerGroup::default() }
     }
 
     /// Returns the group's current state.

@@ -89,7 +89,7 @@ impl ConsumerGroup {
     /// Bumps the group epoch if a subscription has changed, and brings the target assignment up to date if that is
     /// cheap. Otherwise the computation is left to [`ConsumerGroup::pending_work`].
     pub(super) fn update_target(&mut self, view: &BrokerView, subscription_changed: bool) {
-        // Epoch 0 is reserved for joining, so a group with members needs an epoch of at least 1.
+        // Epoch 0 is reserved for joining, but a group that was upgraded from classic generation 0 has that epoch.
         if subscription_changed || self.epoch == 0 {
             self.subscriptions.invalidate_digest();
             self.bump_epoch();

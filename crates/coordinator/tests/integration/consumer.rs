@@ -23,7 +23,7 @@ fn first_member_gets_all_partitions_immediately() {
     let a = Client::new("", &["t", "u", "no-such-topic"]);
     let response = fixture.heartbeat(a.full_request()).expect("member should join");
     assert_eq!(response.member_id, "made-1");
-    assert_eq!((response.member_epoch, response.heartbeat_interval_ms), (1, 5_000));
+    assert_eq!((response.member_epoch, response.heartbeat_interval_ms), (2, 5_000));
     assert_eq!(
         fixture.names(&response.assignment.expect("response should include an assignment")),
         ["t-0", "t-1", "u-0"]
@@ -50,22 +50,22 @@ fn partition_moves_only_after_owner_revokes_it() {
     b.heartbeat(&mut fixture).expect("member should join");
     assert_eq!(
         (b.epoch, b.owned_names(&fixture)),
-        (2, vec![]),
+        (3, vec![]),
         "all partitions should still belong to the first member"
     );
     assert_eq!(fixture.state(), "Reconciling");
     let response = fixture.heartbeat(a.minimal_request()).expect("heartbeat should succeed");
-    assert_eq!(response.member_epoch, 1, "the epoch should not advance before the revocation");
+    assert_eq!(response.member_epoch, 2, "the epoch should not advance before the revocation");
     let kept = response.assignment.expect("response should include the reduced assignment");
     assert_eq!(fixture.names(&kept), ["t-0", "t-1"]);
     b.heartbeat(&mut fixture).expect("heartbeat should succeed");
     assert_eq!(b.owned_names(&fixture), Vec::<String>::new());
     // Member `a` still reports that it owns the partitions that it must revoke, so `b` cannot get them yet.
-    assert_eq!(fixture.heartbeat(a.full_request()).expect("heartbeat should succeed").member_epoch, 1);
+    assert_eq!(fixture.heartbeat(a.full_request()).expect("heartbeat should succeed").member_epoch, 2);
     b.heartbeat(&mut fixture).expect("heartbeat should succeed");
     assert_eq!(b.owned_names(&fixture), Vec::<String>::new());
     a.owned = kept;
-    assert_eq!(fixture.heartbeat(a.full_request()).expect("heartbeat should succeed").member_epoch, 2);
+    assert_eq!(fixture.heartbeat(a.full_request()).expect("heartbeat should succeed").member_epoch, 3);
     b.heartbeat(&mut fixture).expect("heartbeat should succeed");
     assert_eq!(b.owned_names(&fixture), ["t-2", "t-3"]);
     assert_eq!(fixture.state(), "Stable");
@@ -102,7 +102,7 @@ fn member_that_does_not_revoke_in_time_is_removed() {
     b.heartbeat(&mut fixture).expect("heartbeat should succeed");
     a.heartbeat(&mut fixture).expect("heartbeat should succeed");
     // One of `a` and `b` must revoke a partition for the new member. In this test it never acknowledges the revocation.
-    let slow = if fixture.member("a").expect("member should be in the group").epoch < 3 { "a" } else { "b" };
+    let slow = if fixture.member("a").expect("member should be in the group").epoch < 4 { "a" } else { "b" };
     let beats = i64::from(REBALANCE_MS) / 10_000;
     for beat in 1..=beats {
         let removed = fixture.advance(10_000);
@@ -350,13 +350,13 @@ fn assignment_interval_delays_new_target() {
     let (mut a, mut b) = (Client::new("a", &["t"]), Client::new("b", &["t"]));
     a.heartbeat(&mut fixture).expect("member should join");
     b.heartbeat(&mut fixture).expect("member should join");
-    assert_eq!((b.epoch, fixture.state()), (1, "Assigning"));
+    assert_eq!((b.epoch, fixture.state()), (2, "Assigning"));
     fixture.now_ms += 999;
     b.heartbeat(&mut fixture).expect("heartbeat should succeed");
     assert_eq!(fixture.state(), "Assigning");
     fixture.now_ms += 1;
     b.heartbeat(&mut fixture).expect("heartbeat should succeed");
-    assert_eq!((b.epoch, fixture.state()), (2, "Reconciling"));
+    assert_eq!((b.epoch, fixture.state()), (3, "Reconciling"));
 }
 
 #[test]
@@ -392,16 +392,16 @@ fn commits_are_checked_against_epochs() {
     );
     assert_eq!(fixture.group.check_commit("a", a.epoch, false), Err(ErrorCode::UnsupportedVersion));
     // With an old epoch, a member may commit only partitions that it has owned since that epoch.
-    assert_eq!(check(&fixture, "a", 1), Ok(CommitScope::AssignedOnly(ErrorCode::StaleMemberEpoch)));
+    assert_eq!(check(&fixture, "a", 2), Ok(CommitScope::AssignedOnly(ErrorCode::StaleMemberEpoch)));
     let first = *a.owned[&t].first().expect("member should own a partition");
-    assert!(fixture.group.is_assigned_since("a", 1, t, first));
+    assert!(fixture.group.is_assigned_since("a", 2, t, first));
     assert!(
-        !fixture.group.is_assigned_since("b", 1, t, *b.owned[&t].first().expect("member should own a partition")),
-        "the partition was assigned after epoch 1"
+        !fixture.group.is_assigned_since("b", 2, t, *b.owned[&t].first().expect("member should own a partition")),
+        "the partition was assigned after epoch 2"
     );
-    assert!(!fixture.group.is_assigned_since("a", 1, t, *b.owned[&t].first().expect("member should own a partition")));
+    assert!(!fixture.group.is_assigned_since("a", 2, t, *b.owned[&t].first().expect("member should own a partition")));
     assert_eq!(fixture.group.check_fetch(Some("a"), a.epoch), Ok(()));
-    assert_eq!(fixture.group.check_fetch(Some("a"), 1), Err(ErrorCode::StaleMemberEpoch));
+    assert_eq!(fixture.group.check_fetch(Some("a"), 2), Err(ErrorCode::StaleMemberEpoch));
     assert_eq!(fixture.group.check_fetch(Some("x"), 1), Err(ErrorCode::UnknownMemberId));
     assert_eq!(fixture.group.check_fetch(None, -1), Ok(()));
     for client in [&mut a, &mut b] {

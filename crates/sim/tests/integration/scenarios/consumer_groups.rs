@@ -37,7 +37,7 @@ fn crashed(mode: CrashMode) -> (Consumer, Consumer, SimDisk) {
         assert_eq!(second.full_heartbeat().await, (0, true));
         assert_eq!(first.full_heartbeat().await.0, 0);
         assert_eq!((first.owned.len(), second.owned.len()), (1, 0));
-        assert_eq!((first.epoch, second.epoch), (2, 2));
+        assert_eq!((first.epoch, second.epoch), (3, 3));
         (first.disconnected(), second.disconnected())
     });
     disk.crash(mode);
@@ -52,7 +52,7 @@ fn crash_preserves_members_without_rebalance() {
             let (mut first, mut second) = (first.reconnected(&broker).await, second.reconnected(&broker).await);
             assert_eq!(first.heartbeat().await, (0, false), "{mode:?}");
             assert_eq!(second.heartbeat().await, (0, false), "{mode:?}");
-            assert_eq!(first.describe().await, ("Stable".to_owned(), 2, 2), "{mode:?}");
+            assert_eq!(first.describe().await, ("Stable".to_owned(), 3, 2), "{mode:?}");
             assert_eq!(first.committed(first.epoch).await, Ok(7), "{mode:?}");
             assert_eq!(first.commit(first.epoch, 9).await, 0, "{mode:?}");
             assert_eq!(second.leave().await, 0, "{mode:?}");
@@ -85,11 +85,11 @@ fn commits_with_stale_member_epoch_are_rejected() {
         assert_eq!(first.full_heartbeat().await, (0, true));
         assert_eq!(second.full_heartbeat().await, (0, true));
         assert_eq!(first.full_heartbeat().await.0, 0);
-        assert_eq!(first.commit(1, 3).await, 0, "the member has owned the partition since that epoch");
-        assert_eq!(first.commit(3, 4).await, STALE_MEMBER_EPOCH);
-        assert_eq!(second.commit(1, 5).await, STALE_MEMBER_EPOCH, "the member never owned the partition");
-        assert_eq!(second.committed(1).await, Err(STALE_MEMBER_EPOCH));
-        assert_eq!(second.committed(2).await, Ok(3));
+        assert_eq!(first.commit(2, 3).await, 0, "the member has owned the partition since that epoch");
+        assert_eq!(first.commit(4, 4).await, STALE_MEMBER_EPOCH);
+        assert_eq!(second.commit(2, 5).await, STALE_MEMBER_EPOCH, "the member never owned the partition");
+        assert_eq!(second.committed(2).await, Err(STALE_MEMBER_EPOCH));
+        assert_eq!(second.committed(3).await, Ok(3));
         assert_eq!(first.commit(-1, 6).await, STALE_MEMBER_EPOCH);
         let mut non_member = Consumer::connect(&broker, GROUP, "outsider").await;
         assert_eq!(non_member.commit(2, 6).await, UNKNOWN_MEMBER_ID);
