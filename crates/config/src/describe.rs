@@ -163,8 +163,15 @@ fn inherited_source(broker: &Settings, key: &Key) -> ConfigSource {
     name.and_then(|name| broker.setting(name)).map_or(ConfigSource::Default, source_of)
 }
 
-/// Describes all public broker settings and all configured per-listener settings, sorted by name. `settings` must
-/// include the dynamic broker settings ([`Settings::with_dynamic`]).
+/// The broker settings that Kafka defines only as dynamic settings, and therefore describes only if they are set.
+const THROTTLES: [&str; 3] = [
+    "follower.replication.throttled.rate",
+    "leader.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+
+/// Describes all public broker settings and all configured per-listener settings, sorted by name. Omits replication
+/// throttles that are not set. `settings` must include the dynamic broker settings ([`Settings::with_dynamic`]).
 pub fn describe_broker(settings: &Settings) -> Vec<DescribedConfig> {
     let mut all: BTreeMap<&str, DescribedConfig> = BTreeMap::new();
     for key in table::broker_keys().filter(|key| key.is_public()) {
@@ -183,6 +190,7 @@ pub fn describe_broker(settings: &Settings) -> Vec<DescribedConfig> {
     {
         (alias.value, alias.source) = (value, source);
     }
+    all.retain(|name, described| described.source != ConfigSource::Default || !THROTTLES.contains(name));
     all.into_values().collect()
 }
 

@@ -51,7 +51,7 @@ pub(super) const KEYS: &[Key] = &[
         "Number of threads for the group coordinator's background work, such as computing assignments."),
     broker("group.coordinator.cached.buffer.max.bytes", Int, Some("1048588"), AtLeast(524_288), Medium, ClusterWide,
         "Maximum size of a write buffer that the group coordinator keeps for reuse."),
-    broker("group.coordinator.rebalance.protocols", List, Some("classic,consumer,streams"),
+    broker("group.coordinator.rebalance.protocols", List, Some("classic,consumer"),
         ListOf(&["consumer", "classic", "share", "streams"]), Medium, ReadOnly,
         "The group protocols that are enabled."),
     broker("group.coordinator.threads", Int, Some("4"), AtLeast(1), High, ReadOnly,
