@@ -220,6 +220,10 @@ impl Access {
         topics::find_by_id(&self.image, id).ok().map(|topic| topic.name().to_owned())
     }
 
+    pub(crate) fn has_topic(&self, name: &str) -> bool {
+        topics::find_by_name(&self.image, name).is_ok()
+    }
+
     /// Clears the operations that the principal may not perform from an authorized-operations bit field (KIP-430).
     /// `i32::MIN` means "not requested" and is returned unchanged.
     pub(crate) fn authorized_operations(&self, operations: i32, resource_type: ResourceType, name: &str) -> i32 {

@@ -105,8 +105,8 @@ impl Guarded for CreateTopicsRequest {
 }
 
 impl Guarded for DeleteTopicsRequest {
-    /// Requires `Delete` on each topic. If a deletion by topic ID is denied, the response does not reveal the topic's
-    /// name.
+    /// Requires `Delete` on each topic. If a deletion is denied, the response reveals whether the topic exists, or the
+    /// name for a topic ID, only to a principal that has `Describe` on it.
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let denied_names = take_denied(&mut self.topic_names, |name| access.authorize_topic(Operation::Delete, name));
         let denied = take_denied(&mut self.topics, |topic| match &topic.name {
@@ -120,11 +120,18 @@ impl Guarded for DeleteTopicsRequest {
         let denied_names = denied_names.into_iter().map(|name| (Some(name), Default::default()));
         let denied = denied.into_iter().map(|topic| (topic.name, topic.topic_id));
         let to_result = |(name, topic_id): (Option<TopicName>, _)| {
-            let is_unknown = name.is_none() && access.topic_name(topic_id).is_none();
-            let (error, message) = match is_unknown {
-                true => (ErrorCode::UnknownTopicId.code(), None),
-                false => (TOPIC_DENIED, topic_message()),
+            let may_describe = |name: &str| access.is_allowed(Operation::Describe, ResourceType::Topic, name);
+            let (name, unknown) = match name {
+                Some(name) => {
+                    let is_unknown = may_describe(&name) && !access.has_topic(&name);
+                    (Some(name), is_unknown.then_some(ErrorCode::UnknownTopicOrPartition))
+                }
+                None => match access.topic_name(topic_id) {
+                    Some(name) => (may_describe(&name).then(|| TopicName(text(name))), None),
+                    None => (None, Some(ErrorCode::UnknownTopicId)),
+                },
             };
+            let (error, message) = unknown.map_or((TOPIC_DENIED, topic_message()), |error| (error.code(), None));
             let result = DeletableTopicResult::default().with_name(name).with_topic_id(topic_id);
             result.with_error_code(error).with_error_message(message)
         };

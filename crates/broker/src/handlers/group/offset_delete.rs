@@ -10,6 +10,9 @@ use chronik_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use super::Context;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+    if request.group_id.is_empty() {
+        return OffsetDeleteResponse::default().with_error_code(ErrorCode::InvalidGroupId.code());
+    }
     let image = cx.broker.controller.image();
     let exists = |name: &str, index: i32| image.topic(name).is_some_and(|metadata| metadata.partition(index).is_some());
     let mut existing = BTreeMap::new();

@@ -9,7 +9,8 @@ use chronik_protocol::api::RequestBody;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::frame::{self, Frame, RequestHeader};
 use chronik_protocol::messages::{
-    ApiVersionsRequest, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+    ApiVersionsRequest, ApiVersionsResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+    SaslHandshakeResponse,
 };
 use chronik_protocol::request::Request;
 use chronik_security::Principal;
@@ -136,15 +137,20 @@ impl SaslAuthenticator {
             return Err(format!("the client sent a request with API key {key} before completing SASL authentication"));
         }
         let (header, body) = match frame::parse_request(frame).map_err(|error| error.to_string())? {
+            Frame::NewerApiVersions { correlation_id } if is_exchanging => {
+                let header = RequestHeader { api_key: key, api_version: 0, correlation_id, client_id: None };
+                return Ok(reject_during_exchange(&header).into());
+            }
             Frame::NewerApiVersions { correlation_id } => {
                 return Ok(api::unsupported_api_versions(correlation_id).into());
             }
             Frame::Request(request) => *request,
         };
         match body {
-            RequestBody::ApiVersions(_) if !is_exchanging => {
-                Ok(self.network.api.wait().await.handle(origin.clone(), header, body).await)
+            RequestBody::ApiVersions(_) | RequestBody::SaslHandshake(_) if is_exchanging => {
+                Ok(reject_during_exchange(&header).into())
             }
+            RequestBody::ApiVersions(_) => Ok(self.network.api.wait().await.handle(origin.clone(), header, body).await),
             RequestBody::SaslHandshake(request) => Ok(self.handle_handshake(&header, &request).into()),
             RequestBody::SaslAuthenticate(request) => {
                 Ok(self.handle_token(origin, Some(&header), &request.auth_bytes).await.into())
@@ -233,4 +239,15 @@ impl SaslAuthenticator {
     fn now_ms(&self) -> u64 {
         self.network.env.clock.monotonic_ms()
     }
+}
+
+/// Responds with `ILLEGAL_SASL_STATE` to an ApiVersions or SaslHandshake request that arrives in place of a
+/// SaslAuthenticate request, and closes the connection.
+fn reject_during_exchange(header: &RequestHeader) -> Reply {
+    let error = ErrorCode::IllegalSaslState.code();
+    let reply = match header.api_key == ApiVersionsRequest::KEY {
+        true => api::respond(header, &ApiVersionsResponse::default().with_error_code(error)),
+        false => api::respond(header, &SaslHandshakeResponse::default().with_error_code(error)),
+    };
+    reply.and_close(SessionError::IllegalState.to_string())
 }
