@@ -3,21 +3,17 @@
 //! A budget only does the accounting, logging and counting. Its user decides what the state costs, checks the budget
 //! before the state grows, and returns the error to the client.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use chronik_env::clock::Clock;
+use chronik_env::log_limiter::LogLimiter;
 use chronik_security::Principal;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
-use tracing::warn;
 
+use crate::log_limit::log_limited;
 use crate::origin::{Origin, host_key};
-
-/// The period in milliseconds in which the rejections of one owner are logged only once.
-const LOG_WINDOW_MS: u64 = 10_000;
-/// Maximum number of owners whose rejections are logged in one window.
-const MAX_LOGGED_OWNERS: usize = 20;
 
 /// The number of full budgets that all owners together may use. Beyond that, each owner gets only
 /// 1/[`CONTENDED_DIVISOR`] of its budget, so that a client with many addresses cannot use a full budget for each.
@@ -42,8 +38,7 @@ pub(crate) struct Budget {
     pub(crate) rejections: Counter,
     clock: Arc<dyn Clock>,
     usage: Mutex<Usage>,
-    /// The number of the current log window, and the owners that were logged in it.
-    logged: Mutex<(u64, HashSet<Owner>)>,
+    log_limiter: LogLimiter,
 }
 
 #[derive(Default)]
@@ -64,8 +59,8 @@ pub(crate) struct OverBudget {
 
 impl Budget {
     pub(crate) fn new(setting: &'static str, clock: Arc<dyn Clock>) -> Arc<Self> {
-        let (rejections, usage, logged) = Default::default();
-        Arc::new(Budget { setting, rejections, clock, usage, logged })
+        let (rejections, usage, log_limiter) = Default::default();
+        Arc::new(Budget { setting, rejections, clock, usage, log_limiter })
     }
 
     /// Returns the largest number of bytes that one owner uses.
@@ -76,21 +71,18 @@ impl Budget {
     /// Logs and counts a request for `resource` that is rejected because `owner` would use `needed_bytes`.
     pub(crate) fn reject(&self, owner: &Owner, resource: &str, needed_bytes: u64, limit_bytes: u64) -> OverBudget {
         self.rejections.inc();
-        let (mut logged, window) = (self.logged.lock(), self.clock.monotonic_ms() / LOG_WINDOW_MS);
-        if logged.0 != window {
-            *logged = (window, HashSet::new());
-        }
-        if logged.1.len() < MAX_LOGGED_OWNERS && logged.1.insert(owner.clone()) {
-            warn!(
-                owner = &**owner,
-                resource = format!("{resource:.200}"),
-                needed_bytes,
-                limit_bytes,
-                "rejected a request because its principal or IP address has used up its budget; delete the state that \
-                 it no longer needs, or raise {}",
-                self.setting
-            );
-        }
+        log_limited!(
+            self.log_limiter,
+            warn,
+            owner,
+            owner = &**owner,
+            resource = format!("{resource:.200}"),
+            needed_bytes,
+            limit_bytes,
+            "rejected a request because its principal or IP address has used up its budget; delete the state that it \
+             no longer needs, or raise {}",
+            self.setting
+        );
         OverBudget { setting: self.setting, needed_bytes, limit_bytes }
     }
 }

@@ -102,6 +102,8 @@ mod state;
 
 mod stop;
 
+mod log_limit;
+
 pub use directory::{DataDirError, Identity};
 pub use error::{REJOIN_INSTRUCTIONS, StartError};
 pub use settings::{LogLevel, Loggers, NoLoggers, ROOT_LOGGER};

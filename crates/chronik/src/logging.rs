@@ -54,6 +54,7 @@ const LOGGERS: &[&str] = &[
     "chronik_broker.lifecycle.log_reports",
     "chronik_broker.lifecycle.manager",
     "chronik_broker.lifecycle.min_insync_replicas",
+    "chronik_broker.log_limit",
     "chronik_broker.network.authentication.jwks",
     "chronik_broker.network.authentication.sasl",
     "chronik_broker.network.authentication.tls",
@@ -305,7 +306,7 @@ mod tests {
             let target = if name == "chronik" { name.to_owned() } else { format!("chronik_{name}") };
             let src = crates.join(name).join("src");
             visit(&src, &mut |path, text| {
-                if text.contains("use tracing::") || text.contains(" tracing::") {
+                if ["use tracing::", " tracing::", "log_limited!"].iter().any(|marker| text.contains(marker)) {
                     let module = path.strip_prefix(&src).expect("path should be under src").with_extension("");
                     let parts = module.iter().map(|part| part.to_string_lossy().into_owned());
                     let parts = parts.filter(|part| !["mod", "lib", "main"].contains(&part.as_str()));

@@ -8,6 +8,7 @@
 //! - [`real`] implements the interfaces on top of the operating system.
 //! - [`sim_disk::SimDisk`] is an in-memory disk that simulates crashes and I/O errors.
 //! - [`block::BlockPool`] recycles page-aligned I/O buffers.
+//! - [`log_limiter::LogLimiter`] limits the rate of repeated log messages.
 //!
 //! # Examples
 //!
@@ -32,6 +33,7 @@
 pub mod block;
 pub mod clock;
 pub mod fs;
+pub mod log_limiter;
 pub mod net;
 pub mod random;
 pub mod real;
@@ -55,4 +57,6 @@ pub struct Env {
     pub net: Arc<dyn net::Net>,
     /// The executor for async tasks and blocking jobs.
     pub tasks: Arc<dyn task::Tasks>,
+    /// The rate limit for log messages that clients can cause.
+    pub log_limiter: log_limiter::LogLimiter,
 }

@@ -48,10 +48,18 @@ pub enum FrameError {
     #[error("request header is truncated")]
     TruncatedHeader,
     /// The API key is not in the table of supported APIs.
-    #[error("unsupported API key {0}")]
-    UnknownApi(i16),
+    #[error("unsupported API key {key} from client {client_id:?}; turn off the client feature that uses this API")]
+    UnknownApi {
+        /// The requested API key.
+        key: i16,
+        /// The start of the client ID, or an empty string if it is null or malformed.
+        client_id: String,
+    },
     /// The API is supported, but the requested version is not.
-    #[error("unsupported {name} request version {version} (supported versions: {min} to {max})")]
+    #[error(
+        "unsupported {name} request version {version} (supported versions: {min} to {max}) from client {client_id:?}; \
+         upgrade the client library, or remove the client setting that fixes the Kafka protocol version"
+    )]
     UnsupportedVersion {
         /// The name of the API.
         name: &'static str,
@@ -61,6 +69,8 @@ pub enum FrameError {
         min: i16,
         /// The highest supported version.
         max: i16,
+        /// The start of the client ID, or an empty string if it is null or malformed.
+        client_id: String,
     },
     /// The named header field is invalid.
     #[error("malformed {0} in the request header")]
@@ -125,26 +135,22 @@ fn parse(mut frame: Bytes, limits: DecodeLimits) -> Result<Frame, FrameError> {
     let api_version = frame.get_i16();
     let correlation_id = frame.get_i32();
     let Some(row) = api::by_key(api_key) else {
-        return Err(FrameError::UnknownApi(api_key));
+        return Err(FrameError::UnknownApi { key: api_key, client_id: client_id_for_log(frame) });
     };
     const API_VERSIONS: i16 = 18;
     if api_key == API_VERSIONS && api_version > row.max {
         return Ok(Frame::NewerApiVersions { correlation_id });
     }
-    let unsupported =
-        FrameError::UnsupportedVersion { name: row.name, version: api_version, min: row.min, max: row.max };
-    if api_version < row.advertised_min() || api_version > row.max {
-        return Err(unsupported);
+    if !(row.min..=row.max).contains(&api_version) {
+        let (name, min, max, client_id) = (row.name, row.min, row.max, client_id_for_log(frame));
+        return Err(FrameError::UnsupportedVersion { name, version: api_version, min, max, client_id });
     }
     let Some(header_version) = api::request_header_version(api_key, api_version) else {
-        return Err(FrameError::UnknownApi(api_key));
+        return Err(FrameError::UnknownApi { key: api_key, client_id: client_id_for_log(frame) });
     };
     let client_id = client_id(&mut frame)?;
     if header_version >= 2 {
         skip_tagged_fields(&mut frame)?;
-    }
-    if api_version < row.min {
-        return Err(unsupported);
     }
     let header = RequestHeader { api_key, api_version, correlation_id, client_id };
     let mut fields = FieldLimitedBuf::new(frame, api::has_binary_fields(api_key), limits);
@@ -158,6 +164,11 @@ fn parse(mut frame: Bytes, limits: DecodeLimits) -> Result<Frame, FrameError> {
         },
     })?;
     Ok(Frame::Request(Box::new((header, body))))
+}
+
+/// Returns the first 100 characters of the client ID at the start of `frame`, or an empty string if there is none.
+fn client_id_for_log(mut frame: Bytes) -> String {
+    client_id(&mut frame).ok().flatten().map(|id| id.chars().take(100).collect()).unwrap_or_default()
 }
 
 /// Reads the client ID, which is a non-compact nullable string even in header version 2.

@@ -198,7 +198,8 @@ impl Follower {
     }
 
     /// Returns the action to take after `request` was out of range. `leader_start` and `leader_end` are the leader's
-    /// log start offset and log end offset.
+    /// log start offset and log end offset. The leader's high watermark can replace `leader_end` if it is from the
+    /// response that reported the error and is not below `leader_start`.
     pub fn on_out_of_range(
         &mut self,
         request: &FetchPosition,

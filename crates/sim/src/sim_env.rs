@@ -27,6 +27,7 @@ pub fn env(machine: &Machine, disk: &SimDisk, seed: u64) -> Env {
         disk: Arc::new(disk.clone()),
         net: Arc::new(SimNet),
         tasks: Arc::new(SimTasks { machine: machine.clone(), process: machine.process(), disk: disk.clone(), random }),
+        log_limiter: Default::default(),
     }
 }
 

@@ -125,6 +125,7 @@ async fn open(disk: &SimDisk, shutdown: LastShutdown, recovery_point: i64) -> Re
         disk: Arc::new(disk.clone()),
         net: Arc::new(NoNet),
         tasks: Arc::new(LoopTasks),
+        log_limiter: Default::default(),
     };
     let options = LocalOptions { recovery_point, segment_bytes: 16 * 1024, ..LocalOptions::new(shutdown) };
     let opened = OpenedLog::open(&env, PathBuf::from(DATA_DIR), options).await?;

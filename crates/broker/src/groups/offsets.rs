@@ -19,6 +19,7 @@ use super::offset_expiry::{self, OffsetUsage};
 use super::store::coordinator_error;
 use super::{AnyGroup, Groups, LoadGroupError};
 use crate::budget::Owner;
+use crate::log_limit::log_limited;
 use crate::time_slice::TimeSlice;
 
 /// The partitions that a commit rejected because they were not assigned to the member in the request's epoch, each with
@@ -124,7 +125,13 @@ impl Groups {
                 Err(e.code())
             }
             Ok(Response::CommitOffsets(Err(e))) => {
-                warn!(group = group_id, "controller rejected offset commit: {e}");
+                log_limited!(
+                    self.env.log_limiter,
+                    warn,
+                    group_id,
+                    group = group_id,
+                    "controller rejected offset commit: {e}"
+                );
                 Err(e.code())
             }
             Ok(other) => unreachable!("internal error: wrong response type for CommitOffsets: {other:?}"),

@@ -11,9 +11,9 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::Offset;
 use chronik_quorum::SubmitError;
 use tokio::sync::oneshot;
-use tracing::warn;
 
 use super::{AnyGroup, Groups, LoadedGroup, LoadedGroupState, MAX_WRITE_BYTES};
+use crate::log_limit::log_limited;
 
 /// Maximum number of retries of a write that the controller rejects because it is overloaded.
 const MAX_BUSY_RETRIES: u32 = 40;
@@ -112,20 +112,35 @@ async fn write(groups: &Groups, group_id: &str, since: Offset, request: Request)
         Ok(Response::StoreGroup(result) | Response::StoreConsumerGroup(result)) => result,
         Ok(other) => unreachable!("internal error: wrong response type for a group state update: {other:?}"),
         Err(e) => {
-            warn!(group = group_id, "failed to write the group state to the metadata log: {e}");
+            log_limited!(
+                groups.env.log_limiter,
+                warn,
+                group_id,
+                group = group_id,
+                "failed to write the group state to the metadata log: {e}"
+            );
             return Err(coordinator_error(&e));
         }
     };
     match result {
         Ok(()) => return Ok(()),
         Err(GroupError::NotCoordinator) => return Err(ErrorCode::NotCoordinator),
-        Err(GroupError::Limit(LimitError::EntryBytes(limit_bytes))) => warn!(
+        Err(GroupError::Limit(LimitError::EntryBytes(limit_bytes))) => log_limited!(
+            groups.env.log_limiter,
+            warn,
+            group_id,
             group = group_id,
             limit_bytes,
             "the group cannot rebalance because its members' metadata and assignments are too large to store; raise \
              message.max.bytes above their total size (at most {MAX_WRITE_BYTES} bytes), or split the group"
         ),
-        Err(e) => warn!(group = group_id, "controller rejected the group state update: {e}"),
+        Err(e) => log_limited!(
+            groups.env.log_limiter,
+            warn,
+            group_id,
+            group = group_id,
+            "controller rejected the group state update: {e}"
+        ),
     }
     // Kafka also returns this code if a group's record is too large.
     Err(ErrorCode::UnknownServerError)

@@ -16,9 +16,10 @@ use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::{Instant, Sleep, sleep};
-use tracing::{debug, warn};
+use tracing::debug;
 
 use super::caller::Caller;
+use crate::log_limit::log_limited;
 use crate::network::{self, AuthRateLimiter, Network};
 use crate::origin::Origin;
 
@@ -46,7 +47,12 @@ pub(super) async fn accept(network: &Arc<Network>, mut listener: Box<dyn Listene
         let incoming = match listener.accept().await {
             Ok(incoming) => incoming,
             Err(e) => {
-                warn!("failed to accept an HTTP connection; retrying in 100 ms: {e}");
+                log_limited!(
+                    network.env.log_limiter,
+                    warn,
+                    (),
+                    "failed to accept an HTTP connection; retrying in 100 ms: {e}"
+                );
                 sleep(Duration::from_millis(100)).await;
                 continue;
             }

@@ -23,7 +23,7 @@ use chronik_protocol::frame::{self, Frame, FrameError};
 use chronik_protocol::peer::{self, PeerError, PeerRequest};
 use chronik_tls::{ClientChain, linger};
 use tokio::time::{Instant, Sleep};
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
 use super::Network;
 use super::authentication::{self, SaslAuthenticator};
@@ -34,6 +34,7 @@ use super::pipeline::{PendingResponse, Pipeline, scheduling_of};
 use super::placement::Thread;
 use crate::api::{self, Reply};
 use crate::authorization::is_node;
+use crate::log_limit::log_limited;
 use crate::offload::offload;
 use crate::origin::Origin;
 use crate::peers::NODE_CLIENT_ID;
@@ -243,7 +244,8 @@ impl Connection {
                     // close is not written to the audit log as an authentication failure.
                     Some(_) if self.network.api.api().is_none() => debug!(%peer, "connection closed: {reason}"),
                     Some(authenticator) => authenticator.log_failure(&self.origin, None, &reason),
-                    None => warn!(%peer, "connection closed: {reason}"),
+                    None => log_limited!(self.network.env.log_limiter, warn, (peer.ip(), &reason), %peer,
+                        "connection closed: {reason}"),
                 }
             }
             StopReason::Failed(e) => debug!(%peer, "connection lost: {e}"),

@@ -10,7 +10,7 @@ use chronik_env::Env;
 use chronik_env::block::BlockPool;
 use chronik_env::net::{self, ListenOptions};
 use serde_json::json;
-use tracing::{debug, warn};
+use tracing::debug;
 
 use super::authentication::{IdentityProviders, NodeAccounts, TlsListeners, tls_handshake};
 use super::connection::Connection;
@@ -20,6 +20,7 @@ use super::placement::{NodeDetector, Thread};
 use crate::audit::{Actor, Audit};
 use crate::backpressure::{RequestMemory, ResponseMemory};
 use crate::error::StartError;
+use crate::log_limit::log_limited;
 use crate::origin::Origin;
 use crate::peers::Peers;
 use crate::quotas::ClientQuotas;
@@ -118,7 +119,8 @@ pub(crate) fn accept(network: &Arc<Network>, mut bound: BoundListener) {
             match accepted {
                 Ok(incoming) => admit(&network, incoming, bound.listener, &pools, &detector),
                 Err(e) => {
-                    warn!(listener = %bound.address, "failed to accept a connection; retrying in 100 ms: {e}");
+                    log_limited!(network.env.log_limiter, warn, bound.listener, listener = %bound.address,
+                        "failed to accept a connection; retrying in 100 ms: {e}");
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
@@ -227,7 +229,10 @@ fn serve_on(
     let served = async move {
         let stream = match incoming.into_stream() {
             Ok(stream) => stream,
-            Err(e) => return warn!(peer = %origin.peer, "failed to set up the socket of an accepted connection: {e}"),
+            Err(e) => {
+                return log_limited!(network.env.log_limiter, warn, origin.peer.ip(), peer = %origin.peer,
+                    "failed to set up the socket of an accepted connection: {e}");
+            }
         };
         let Some((stream, chain)) = tls_handshake(&network, stream, &mut origin).await else { return };
         if network.settings.config().listeners[origin.listener].sasl.is_none() {

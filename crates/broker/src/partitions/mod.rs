@@ -41,15 +41,15 @@ use chronik_storage::partition_metadata::encode_id;
 use chronik_storage::{DEFAULT_INDEX_BYTES, FileCache, OpenError};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
-use tracing::{error, warn};
 
 use self::eligibility::Eligibility;
 use self::open_partitions::OpenPartitions;
-use self::readable::MetaPartition;
+use self::readable::{MetaPartition, check_leader_epoch};
 use self::removal::Removals;
 use self::retention::LogStartChanges;
 use crate::backpressure::log_budget;
 use crate::directory::{Checkpoints, DataDir, LogDirs, Strays};
+use crate::log_limit::log_limited;
 use crate::metrics::LogMetrics;
 use crate::settings::LiveSettings;
 use crate::topics::ResolvedTopic;
@@ -62,7 +62,7 @@ pub(crate) use self::produce_rules::produce_rules;
 #[cfg(test)]
 pub(crate) use self::purgatory::Watches;
 pub(crate) use self::purgatory::{Waiter, Watch};
-pub(crate) use self::readable::{NO_EPOCH, Readable};
+pub(crate) use self::readable::{NO_EPOCH, ReadFrom, Readable};
 pub(crate) use self::recovery::recover;
 pub(crate) use self::throttle::{ReplicationThrottle, ThrottleSide};
 
@@ -185,7 +185,8 @@ impl Partitions {
             if let OpenError::Io { error, .. } = &e {
                 self.files.close_files_after(error);
             }
-            error!(topic = %name, partition = key.index, "cannot open the partition's log, so the replica is unavailable: {e}");
+            log_limited!(self.env.log_limiter, error, key, topic = %name, partition = key.index,
+                "cannot open the partition's log, so the replica is unavailable: {e}");
             ErrorCode::KafkaStorageError
         };
         let Some(partition) = self.open_log(&image, key, &name, metadata).map_err(report)? else {
@@ -226,22 +227,40 @@ impl Partitions {
     /// Requests that the controller bump a partition's leader epoch above `above_epoch`, the latest epoch in its log.
     fn request_epoch_bump(&self, key: PartitionKey, above_epoch: LeaderEpoch) {
         let request = self.epoch_bump_request(&[key], above_epoch);
-        warn!(topic_id = %encode_id(key.topic_id), partition = key.index, log_epoch = above_epoch,
+        log_limited!(self.env.log_limiter, warn, key,
+            topic_id = %encode_id(key.topic_id), partition = key.index, log_epoch = above_epoch,
             "the log has a newer leader epoch than the metadata; requesting an epoch bump from the controller before \
              serving the partition");
         // The request is already queued and takes effect even though its result is not awaited.
         drop(self.controller.queue(Request::RaiseLeaderEpochs(request)));
     }
 
-    /// Returns a readable view of a topic partition that this broker leads, or of the metadata log.
+    /// Returns a readable view of a local replica that `from` allows, or of the metadata log.
+    ///
+    /// As in Kafka, a replica that cannot serve the read reports a mismatch of `client_epoch` in preference to
+    /// `NotLeaderOrFollower`. If the lookup succeeds, the caller must call [`Readable::check_epoch`].
     pub(crate) async fn readable(
         self: &Arc<Self>,
         image: &Image,
         resolved: &ResolvedTopic<'_>,
         index: PartitionId,
+        from: ReadFrom,
+        client_epoch: LeaderEpoch,
     ) -> Result<Readable, ErrorCode> {
         match resolved {
-            ResolvedTopic::Topic(topic) => self.open(topic, index, Self::get_leader).await.map(Readable::Data),
+            ResolvedTopic::Topic(topic) => {
+                let found = match from {
+                    ReadFrom::Leader => self.open(topic, index, Self::get_leader).await,
+                    ReadFrom::AnyReplica => self.open(topic, index, Self::get_serving_replica).await,
+                };
+                if let Err(ErrorCode::NotLeaderOrFollower) = found
+                    && let Some(metadata) = topic.partition(index)
+                    && metadata.has_replica_on(self.settings.node_id())
+                {
+                    check_leader_epoch(client_epoch, metadata.leader_epoch)?;
+                }
+                found.map(Readable::Data)
+            }
             ResolvedTopic::Meta if index == 0 => {
                 let log_end = image.offset() + 1;
                 let reader = self.controller.reader();

@@ -20,6 +20,14 @@ pub(crate) const NO_EPOCH: LeaderEpoch = -1;
 /// Number of bytes read per step while searching for the next non-empty batch.
 const SCAN_BYTES: usize = 16 * 1024;
 
+/// The replicas that may serve a read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReadFrom {
+    Leader,
+    /// The leader, or a follower that is not known to lack records or tombstones.
+    AnyReplica,
+}
+
 /// A readable log: a topic partition or the metadata log.
 pub(crate) enum Readable {
     Data(Arc<Partition>),
@@ -95,12 +103,7 @@ impl Readable {
     /// Validates the client's current leader epoch (KIP-320). Returns `FencedLeaderEpoch` if it is older than this
     /// broker's and `UnknownLeaderEpoch` if it is newer. -1 skips the check.
     pub(crate) fn check_epoch(&self, client_epoch: LeaderEpoch) -> Result<(), ErrorCode> {
-        let current = self.offsets().leader_epoch;
-        match client_epoch {
-            client_epoch if client_epoch == NO_EPOCH || client_epoch == current => Ok(()),
-            client_epoch if client_epoch < current => Err(ErrorCode::FencedLeaderEpoch),
-            _ => Err(ErrorCode::UnknownLeaderEpoch),
-        }
+        check_leader_epoch(client_epoch, self.offsets().leader_epoch)
     }
 
     /// Returns the largest leader epoch that is at most `epoch`, and its end offset (KIP-320), or (-1, -1) if there is
@@ -117,5 +120,14 @@ impl Readable {
     pub(crate) fn epoch_of(&self, offset: Offset) -> LeaderEpoch {
         let batch = self.read(offset, 1, true, &self.offsets()).ok();
         batch.and_then(|batch| BatchHeader::parse(&batch)).map_or(-1, |header| header.partition_leader_epoch)
+    }
+}
+
+/// Compares a client's leader epoch with the `current` one, as described for [`Readable::check_epoch`].
+pub(super) fn check_leader_epoch(client_epoch: LeaderEpoch, current: LeaderEpoch) -> Result<(), ErrorCode> {
+    match client_epoch {
+        client_epoch if client_epoch == NO_EPOCH || client_epoch == current => Ok(()),
+        client_epoch if client_epoch < current => Err(ErrorCode::FencedLeaderEpoch),
+        _ => Err(ErrorCode::UnknownLeaderEpoch),
     }
 }

@@ -30,6 +30,15 @@ impl Partitions {
         }
     }
 
+    /// Returns the local replica like [`Partitions::get_replica`], unless it is a follower that could mislead clients
+    /// because it has lost records or may have missed tombstones.
+    pub(crate) fn get_serving_replica(&self, topic: &Topic, index: PartitionId) -> Result<Arc<Partition>, ErrorCode> {
+        let replica = self.get_replica(topic, index)?;
+        let can_serve = replica.is_leader()
+            || !(replica.is_ineligible() || self.may_lack_tombstones(&self.controller.image(), &replica));
+        if can_serve { Ok(replica) } else { Err(ErrorCode::NotLeaderOrFollower) }
+    }
+
     /// Records a follower's fetch from a partition that this broker leads, and requests an ISR change if one is due.
     pub(crate) fn record_follower_fetch(
         self: &Arc<Self>,

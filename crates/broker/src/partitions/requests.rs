@@ -17,7 +17,7 @@ use super::partition::Appended;
 use super::{Partition, Partitions, ProduceError};
 use crate::budget::OverBudget;
 
-/// The function by which [`Partitions::open`] looks up a partition: `get_leader` or `get_replica`.
+/// The function by which [`Partitions::open`] looks up a partition, such as `get_leader` or `get_replica`.
 type Lookup = fn(&Partitions, &Topic, PartitionId) -> Result<Arc<Partition>, ErrorCode>;
 
 /// The first interval between two checks of the budget. It doubles up to `MAX_POLL_INTERVAL`. A waiter polls instead of

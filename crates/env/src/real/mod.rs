@@ -69,6 +69,7 @@ pub fn env(options: &Options) -> io::Result<(Env, Arc<RealTasks>)> {
         disk: Arc::new(RealDisk),
         net: Arc::new(RealNet),
         tasks: Arc::clone(&tasks) as _,
+        log_limiter: Default::default(),
     };
     Ok((env, tasks))
 }

@@ -12,7 +12,7 @@ use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::fetch_response::PartitionData;
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use chronik_protocol::messages::{FetchRequest, InitProducerIdRequest, ProduceRequest};
-use chronik_protocol::{StrBytes, records};
+use chronik_protocol::records;
 use tokio::time::sleep;
 
 use super::offsets::{self, EARLIEST};
@@ -246,17 +246,15 @@ pub(super) async fn send_fetch(
     let topic = FetchTopic::default().with_partitions(vec![request_partition]);
     let (topic, version) = match client.run.topic_id {
         Some(id) => (topic.with_topic_id(id), 13),
-        None => (topic.with_topic(client.run.topic_name()), 11),
+        // A follower serves consumers from version 11 (KIP-392). A client that looks for the leader uses version 10, so
+        // that a former leader rejects it.
+        None => (topic.with_topic(client.run.topic_name()), if client.run.peers.is_empty() { 11 } else { 10 }),
     };
-    // A client that always fetches from the same broker sets a rack ID, so that this broker serves the fetch even if it
-    // is only a follower of the partition (KIP-392).
-    let rack = if client.run.peers.is_empty() { "any" } else { "" };
     let request = FetchRequest::default()
         .with_max_wait_ms(max_wait_ms)
         .with_min_bytes(1)
         .with_max_bytes(8_192)
         .with_session_epoch(-1)
-        .with_rack_id(StrBytes::from_static_str(rack))
         .with_topics(vec![topic]);
     client.call(&request, version).await?.responses.into_iter().next()?.partitions.into_iter().next()
 }

@@ -13,11 +13,11 @@ use chronik_metadata::request::{ConfigResource, MAX_CHANGES, ResourceChanges, Se
 use chronik_protocol::error::ErrorCode;
 use chronik_quorum::SubmitError;
 use tokio::sync::oneshot;
-use tracing::warn;
 
 use super::Context;
 use super::config_operation::{AlterConfigError, Operation, invalid_config, invalid_request};
 use crate::handlers::admin::broker_loggers;
+use crate::log_limit::log_limited;
 use crate::reconciler::Stage;
 use crate::wire::resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 
@@ -62,7 +62,7 @@ pub(super) async fn alter_resources(
             Ok(changes) => {
                 if !validate_only {
                     let (scope, name) = scope_and_name(&changes.resource);
-                    warn_about_ignored_configs(scope, &name, set_entries(&changes.changes));
+                    warn_about_ignored_configs(cx, scope, &name, set_entries(&changes.changes));
                 }
                 results.push(None);
                 resources.push(changes);
@@ -203,13 +203,21 @@ fn scope_and_name(resource: &ConfigResource) -> (Scope, String) {
 
 /// Logs a warning for each config that is accepted for compatibility with Kafka tools but has no effect in Chronik.
 pub(super) fn warn_about_ignored_configs<'a>(
+    cx: &Context<'_>,
     scope: Scope,
     name: &str,
     configs: impl Iterator<Item = (&'a str, &'a str)>,
 ) {
     for (key, value) in configs {
         if find_key(scope, key).is_some_and(|row| !row.has_effect(value)) {
-            warn!(?scope, name, "config {key} is accepted for Kafka compatibility but has no effect in Chronik");
+            log_limited!(
+                cx.broker.env.log_limiter,
+                warn,
+                (name, key),
+                ?scope,
+                name,
+                "config {key} is accepted for Kafka compatibility but has no effect in Chronik"
+            );
         }
     }
 }

@@ -114,7 +114,12 @@ fn topic_result(
     let overrides = configs.get(&result.name).map_or(&[][..], Vec::as_slice);
     // The topic ID is nil if the request was `validate_only`.
     if !topic_id.is_nil() {
-        warn_about_ignored_configs(Scope::Topic, &result.name, overrides.iter().map(|(k, v)| (k.as_str(), v.as_str())));
+        warn_about_ignored_configs(
+            cx,
+            Scope::Topic,
+            &result.name,
+            overrides.iter().map(|(k, v)| (k.as_str(), v.as_str())),
+        );
     }
     CreatableTopicResult::default()
         .with_name(wire_name(&result.name))

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use chronik_env::log_limiter::LogLimiter;
 use chronik_env::task::blocking;
 use chronik_metadata::{Image, Topic};
 use chronik_protocol::error::ErrorCode;
@@ -15,6 +16,7 @@ use chronik_protocol::types::PartitionId;
 use super::Context;
 use crate::directory::DataDir;
 use crate::handlers::{text, wire_name};
+use crate::log_limit::log_limited;
 use crate::partitions::Partitions;
 
 /// The requested partitions by topic name, or `None` for all partitions.
@@ -32,8 +34,9 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DescribeLogDirsRequest) ->
     // request that is cancelled while it waits for the lock never starts a scan.
     let lock = cx.broker.log_dir_scan_lock.clone().lock_owned().await;
     let (dir, partitions, image) = (cx.broker.dir.clone(), cx.broker.partitions.clone(), cx.broker.controller.image());
+    let log_limiter = cx.broker.env.log_limiter.clone();
     let work = move || {
-        let result = describe(&dir, &partitions, &image, &filter);
+        let result = describe(&dir, &partitions, &image, &filter, &log_limiter);
         drop(lock);
         result
     };
@@ -43,7 +46,13 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DescribeLogDirsRequest) ->
 }
 
 /// Describes the log directory. Performs blocking file I/O.
-fn describe(dir: &DataDir, partitions: &Partitions, image: &Image, filter: &PartitionFilter) -> DescribeLogDirsResult {
+fn describe(
+    dir: &DataDir,
+    partitions: &Partitions,
+    image: &Image,
+    filter: &PartitionFilter,
+    log_limiter: &LogLimiter,
+) -> DescribeLogDirsResult {
     let result = DescribeLogDirsResult::default().with_log_dir(text(dir.path().display().to_string()));
     if dir.has_failed() {
         return result.with_error_code(ErrorCode::KafkaStorageError.code());
@@ -63,7 +72,8 @@ fn describe(dir: &DataDir, partitions: &Partitions, image: &Image, filter: &Part
             .with_total_bytes(i64::try_from(space.total_bytes).unwrap_or(i64::MAX))
             .with_usable_bytes(i64::try_from(space.free_bytes).unwrap_or(i64::MAX)),
         (Err(e), _) | (_, Err(e)) => {
-            tracing::warn!(dir = %dir.path().display(), "failed to describe the log directory: {e}");
+            log_limited!(log_limiter, warn, (), dir = %dir.path().display(),
+                "failed to describe the log directory: {e}");
             result.with_error_code(ErrorCode::KafkaStorageError.code())
         }
     }

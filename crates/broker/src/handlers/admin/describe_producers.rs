@@ -1,4 +1,5 @@
 //! Handler for DescribeProducers (61, KIP-664), which reports the idempotent producer state of partitions.
+//! Leaders and followers each report the state of their own replica.
 
 use std::collections::{HashMap, HashSet};
 
@@ -24,7 +25,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DescribeProducersRequest) 
             }
             let response = PartitionResponse::default().with_partition_index(index).with_error_message(None);
             let partition = match topic.filter(|topic| topic.partition(index).is_some()) {
-                Some(topic) => cx.broker.partitions.open(topic, index, Partitions::get_leader).await,
+                Some(topic) => cx.broker.partitions.open(topic, index, Partitions::get_serving_replica).await,
                 None => Err(ErrorCode::UnknownTopicOrPartition),
             };
             partitions.push(match partition {

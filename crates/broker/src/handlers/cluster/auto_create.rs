@@ -2,11 +2,11 @@
 
 use chronik_metadata::request::{CreateTopicResult, CreateTopics, NewTopic};
 use chronik_protocol::error::ErrorCode;
-use tracing::warn;
 
 use super::Context;
 use crate::authorization::AuditedChanges;
 use crate::handlers::charge_topic_creation;
+use crate::log_limit::log_limited;
 use crate::topics::is_internal;
 
 /// The maximum number of topics that one request tries to create. The client asks again for the remaining ones.
@@ -47,7 +47,7 @@ impl AutoCreator {
         let mut changes =
             cx.access.map(|access| AuditedChanges::new(access, vec![(format!("TOPIC:{name}"), "auto-created".into())]));
         let results = cx.broker.controller.create_topics(request).await.map_err(|e| {
-            warn!(topic = name, "failed to auto-create topic: {e}");
+            log_limited!(cx.broker.env.log_limiter, warn, name, topic = name, "failed to auto-create topic: {e}");
             self.controller_failed = true;
             ErrorCode::LeaderNotAvailable
         })?;

@@ -3,11 +3,11 @@
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::find_coordinator_response::Coordinator;
 use chronik_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
-use tracing::warn;
 
 use super::Context;
 use crate::handlers::text;
 use crate::lifecycle::NodeEndpoint;
+use crate::log_limit::log_limited;
 
 /// The first version that looks up multiple keys in one request (KIP-699).
 const FIRST_BATCHED: i16 = 4;
@@ -68,7 +68,9 @@ pub(crate) fn handle(cx: &Context<'_>, request: FindCoordinatorRequest) -> FindC
 /// Logs a transaction coordinator lookup and returns an error that the producer treats as fatal. With other errors it
 /// would retry until its timeout expires.
 fn reject_transactional_producer(cx: &Context<'_>) -> (ErrorCode, &'static str) {
-    warn!(peer = %cx.origin.peer, client_id = cx.header.client_id.as_deref().unwrap_or_default(), "rejected transactional producer: Chronik does not support transactions");
+    log_limited!(cx.broker.env.log_limiter, warn, cx.origin.peer.ip(),
+        peer = %cx.origin.peer, client_id = cx.header.client_id.as_deref().unwrap_or_default(),
+        "rejected transactional producer: Chronik does not support transactions");
     // librdkafka uses the older versions and treats only `TRANSACTIONAL_ID_AUTHORIZATION_FAILED` as fatal. The Java
     // producer shows the broker's message only for `INVALID_REQUEST`.
     let error = match cx.version() {

@@ -11,10 +11,10 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use chronik_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use chronik_protocol::types::Offset;
-use tracing::warn;
 
 use super::Context;
 use super::leadership::{Leadership, confirmed_offsets};
+use crate::log_limit::log_limited;
 use crate::partitions::{ListedOffsets, Partition, Partitions};
 use crate::reconciler::Stage;
 use crate::topics::{self, ResolvedTopic};
@@ -89,7 +89,14 @@ async fn delete(
             Ok(Ok(committed)) => log_start = committed,
             Ok(Err(e)) => return Err(e.code()),
             Err(e) => {
-                warn!(topic, partition = index, "failed to delete records because the controller request failed: {e}");
+                log_limited!(
+                    cx.broker.env.log_limiter,
+                    warn,
+                    (topic, index),
+                    topic,
+                    partition = index,
+                    "failed to delete records because the controller request failed: {e}"
+                );
                 return Err(*controller_error.insert(e.code()));
             }
         }

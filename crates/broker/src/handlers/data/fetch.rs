@@ -20,7 +20,6 @@ use chronik_replication::{FetchPosition, ReplicaFetch};
 use chronik_security::acl::Operation;
 use chronik_storage::{BatchSlice, ReadError};
 use tokio::time::{Duration, Instant};
-use tracing::warn;
 
 use super::leadership::confirm_leadership;
 use super::{Context, Services, current_leader};
@@ -30,11 +29,12 @@ use crate::handlers::data::fetch_session::{
     FetchKind, LastSentOffsets, NO_OFFSETS_SENT, SessionOwner, Target, TargetKey, Targets,
 };
 use crate::handlers::wire_name;
+use crate::log_limit::log_limited;
 use crate::metrics::TopicTraffic;
 use crate::offload::offload_if_many;
 use crate::origin::Origin;
 use crate::partitions::Waiter;
-use crate::partitions::{NO_EPOCH, Readable, batch_headers};
+use crate::partitions::{NO_EPOCH, ReadFrom, Readable, batch_headers};
 use crate::partitions::{Offsets, Partition, Partitions};
 use crate::quotas::QuotaType;
 use crate::time_slice::TimeSlice;
@@ -46,6 +46,8 @@ mod wait;
 const FIRST_WITH_TOPIC_IDS: i16 = 13;
 /// The first version with fetch sessions (KIP-227).
 const FIRST_WITH_SESSIONS: i16 = 7;
+/// The first version with which a consumer may fetch from a follower (KIP-392).
+const FIRST_WITH_FOLLOWER_READS: i16 = 11;
 const READ_COMMITTED: i8 = 1;
 /// Maximum length of a client's rack ID, in bytes. A longer rack ID is ignored.
 const MAX_RACK_BYTES: usize = 1_000;
@@ -69,7 +71,9 @@ struct FetchParams {
     /// Whether the request comes from an authorized cluster node that is fetching as a follower or to repair corrupt
     /// records in its own log.
     is_node: bool,
-    /// The consumer's rack, if it sent one. Such a consumer may fetch from a follower (KIP-392).
+    /// The replicas that may serve a fetch that is not a debug fetch.
+    read_from: ReadFrom,
+    /// The consumer's rack, if it sent one. The leader may redirect it to a follower in that rack (KIP-392).
     rack: Option<Box<str>>,
     /// Whether the fetcher is a follower that serves consumers (KIP-392), and so must receive every high watermark
     /// change immediately.
@@ -208,6 +212,10 @@ pub(crate) async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (Fetc
         follower,
         is_debug_fetch: has_debug_replica_id(&request),
         is_node: is_from_node(cx.broker, cx.origin, &request),
+        read_from: match follower.is_none() && request.replica_id.0 < 0 && cx.version() >= FIRST_WITH_FOLLOWER_READS {
+            true => ReadFrom::AnyReplica,
+            false => ReadFrom::Leader,
+        },
         needs_high_watermark: follower.is_some() && config.reads_from_nearest_replica,
         // The rack is copied so that a long wait does not keep the request buffer alive.
         rack: Some(&*request.rack_id)
@@ -517,25 +525,31 @@ fn read_one(
     let sent_offsets = Some(LastSentOffsets { high_watermark: offsets.high_watermark, log_start: offsets.log_start });
     let last_valid = offsets.log_end - i64::from(is_repair);
     let is_out_of_range = !(offsets.log_start..=last_valid).contains(&request.fetch_offset);
+    // Only the leader knows whether a position that a follower cannot serve is valid. The follower may be behind, or
+    // may have deleted records on its own because its disk was full.
+    let needs_leader = || match partition {
+        Readable::Data(partition) if !params.is_debug_fetch && !partition.is_leader() => {
+            request.fetch_offset >= offsets.log_start.min(partition.committed_start())
+        }
+        _ => false,
+    };
     match divergence(partition, request.last_fetched_epoch, request.fetch_offset) {
+        Ok(None) if !is_out_of_range => {}
+        _ if needs_leader() => return Err(ErrorCode::NotLeaderOrFollower),
         Ok(Some(diverging)) => {
             data.diverging_epoch = diverging;
             return Ok(PartitionRead { data, sent_offsets, in_file: None, traffic: None, end });
         }
-        Ok(None) if !is_out_of_range => {}
-        _ if params.follower.is_some() => {
-            // The error includes the log start and end offsets, which saves the follower a ListOffsets request.
-            let data =
-                data.with_error_code(ErrorCode::OffsetOutOfRange.code()).with_last_stable_offset(offsets.log_end);
+        Ok(None) if params.follower.is_some() => {
+            // The error includes the offsets, which saves the follower a ListOffsets request. A follower of an earlier
+            // version truncates to the last stable offset, which must therefore not be below the log start offset.
+            let committed = offsets.high_watermark.max(offsets.log_start);
+            let data = data.with_high_watermark(committed).with_last_stable_offset(committed);
+            let data = data.with_error_code(ErrorCode::OffsetOutOfRange.code());
             return Ok(PartitionRead { data, sent_offsets: None, in_file: None, traffic: None, end });
         }
-        // Only the leader knows whether an offset beyond a follower's log is valid.
-        _ if request.fetch_offset >= offsets.log_start
-            && !params.is_debug_fetch
-            && matches!(partition, Readable::Data(partition) if !partition.is_leader()) =>
-        {
-            return Err(ErrorCode::NotLeaderOrFollower);
-        }
+        // The follower has records from an epoch that this replica does not know yet, and must keep them.
+        Err(_) if params.follower.is_some() => return Err(ErrorCode::UnknownLeaderEpoch),
         result => return Err(result.err().unwrap_or(ErrorCode::OffsetOutOfRange)),
     }
     let limit = remaining.min(request.partition_max_bytes.max(0) as usize);
@@ -610,7 +624,10 @@ fn read_error_code(
             ErrorCode::KafkaStorageError
         }
         ReadError::Corrupt { .. } => {
-            warn!(
+            log_limited!(
+                cx.broker.env.log_limiter,
+                warn,
+                target.key,
                 partition = target.key.index,
                 offset = target.request.fetch_offset,
                 "fetch failed because it reached corrupt records: {error}"
@@ -618,7 +635,10 @@ fn read_error_code(
             ErrorCode::CorruptMessage
         }
         _ => {
-            warn!(
+            log_limited!(
+                cx.broker.env.log_limiter,
+                warn,
+                target.key,
                 partition = target.key.index,
                 offset = target.request.fetch_offset,
                 "fetch failed to read the log: {error}"
@@ -653,17 +673,19 @@ async fn find(cx: &Context<'_>, image: &Image, target: &Target, params: &FetchPa
     };
     let partitions = &cx.broker.partitions;
     let readable = match &found {
-        topics::ResolvedTopic::Topic(topic) if params.is_debug_fetch || params.rack.is_some() => {
+        topics::ResolvedTopic::Topic(topic) if params.is_debug_fetch => {
             match partitions.open(topic, *index, Partitions::get_replica).await {
                 // A repair gets a final error, because this replica may be waiting for the same records.
                 Ok(replica) if partitions.may_lack_tombstones(image, &replica) => {
-                    let is_repair = params.is_node && params.is_debug_fetch;
-                    Err(if is_repair { ErrorCode::CorruptMessage } else { ErrorCode::NotLeaderOrFollower })
+                    Err(if params.is_node { ErrorCode::CorruptMessage } else { ErrorCode::NotLeaderOrFollower })
                 }
                 found => found.map(Readable::Data),
             }
         }
-        _ => partitions.readable(image, &found, *index).await,
+        _ => {
+            let client_epoch = target.request.current_leader_epoch.max(NO_EPOCH);
+            partitions.readable(image, &found, *index, params.read_from, client_epoch).await
+        }
     };
     readable.map_err(|e| topics::deleted_topic_error(e, false))
 }

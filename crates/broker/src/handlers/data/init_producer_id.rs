@@ -2,9 +2,9 @@
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
-use tracing::warn;
 
 use super::Context;
+use crate::log_limit::log_limited;
 
 /// The value (-1) that an InitProducerId request uses for a missing producer ID or epoch.
 const NONE: i64 = -1;
@@ -23,7 +23,9 @@ pub(crate) async fn handle(cx: &Context<'_>, request: InitProducerIdRequest) -> 
 
 async fn producer_id(cx: &Context<'_>, request: &InitProducerIdRequest) -> Result<(i64, i16), ErrorCode> {
     if let Some(transactional_id) = &request.transactional_id {
-        warn!(peer = %cx.origin.peer, transactional_id = %transactional_id.0, "rejected InitProducerId request with a transactional ID: Chronik does not support transactions");
+        log_limited!(cx.broker.env.log_limiter, warn, cx.origin.peer.ip(),
+            peer = %cx.origin.peer, transactional_id = %transactional_id.0,
+            "rejected InitProducerId request with a transactional ID: Chronik does not support transactions");
         return Err(ErrorCode::InvalidRequest);
     }
     // The producer ID and epoch must be both set or both unset (KIP-360).
@@ -32,7 +34,7 @@ async fn producer_id(cx: &Context<'_>, request: &InitProducerIdRequest) -> Resul
     }
     // Without a transactional ID, Kafka ignores the producer's existing ID and epoch and assigns a new ID.
     cx.broker.producer_ids.next().await.map(|id| (id, 0)).map_err(|e| {
-        warn!("failed to allocate a producer ID: {e}");
+        log_limited!(cx.broker.env.log_limiter, warn, (), "failed to allocate a producer ID: {e}");
         // Kafka also returns `COORDINATOR_LOAD_IN_PROGRESS` if it cannot allocate a producer ID, and clients of every
         // version retry on it.
         ErrorCode::CoordinatorLoadInProgress

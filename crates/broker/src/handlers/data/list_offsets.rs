@@ -2,7 +2,8 @@
 //! at or after a timestamp. Timestamp lookups are exact to the record.
 //!
 //! The offsets never go backward without an unclean leader election. A broker that may have an outdated offset returns
-//! a retriable error instead (KIP-207, decision 0047).
+//! a retriable error instead (KIP-207, decision 0047). The exception is a request with the debugging replica ID (-2),
+//! which describes the whole local log of a leader or follower, including records that are not committed.
 
 use std::collections::HashMap;
 
@@ -12,12 +13,13 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use chronik_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use chronik_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use chronik_protocol::types::DEBUGGING_CONSUMER;
 use chronik_storage::{ReadError, TimestampedOffset};
-use tracing::warn;
 
 use super::Context;
 use super::leadership::{Leadership, confirmed_offsets};
-use crate::partitions::{ListedOffsets, Readable};
+use crate::log_limit::log_limited;
+use crate::partitions::{ListedOffsets, ReadFrom, Readable};
 use crate::topics;
 
 const FIRST_WITH_LEADER_EPOCH: i16 = 4;
@@ -43,6 +45,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ListOffsetsRequest) -> Lis
             *topic_counts.entry(partition.partition_index).or_default() += 1;
         }
     }
+    let is_debug = request.replica_id.0 == DEBUGGING_CONSUMER;
     let (mut topics, mut leadership) = (Vec::with_capacity(request.topics.len()), None);
     for topic in &request.topics {
         let topic_counts = &counts[topic.name.as_str()];
@@ -52,7 +55,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ListOffsetsRequest) -> Lis
             let response = match topic_counts.get(&index) {
                 // As in Kafka, every occurrence of a duplicated partition gets an error.
                 Some(2..) => Err(ErrorCode::InvalidRequest),
-                _ => look_up(cx, &image, &topic.name, partition, &mut leadership).await,
+                _ => look_up(cx, &image, &topic.name, partition, is_debug, &mut leadership).await,
             };
             let response =
                 response.unwrap_or_else(|e| ListOffsetsPartitionResponse::default().with_error_code(e.code()));
@@ -69,21 +72,25 @@ async fn look_up(
     image: &Image,
     topic: &str,
     request: &ListOffsetsPartition,
+    is_debug: bool,
     leadership: &mut Option<Leadership>,
 ) -> Result<ListOffsetsPartitionResponse, ErrorCode> {
     let found = topics::find_by_name(image, topic)?;
+    let from = if is_debug { ReadFrom::AnyReplica } else { ReadFrom::Leader };
     let partition = cx
         .broker
         .partitions
-        .readable(image, &found, request.partition_index)
+        .readable(image, &found, request.partition_index, from, request.current_leader_epoch)
         .await
         .map_err(|e| topics::deleted_topic_error(e, false))?;
     partition.check_epoch(request.current_leader_epoch)?;
     let ListedOffsets { offsets, is_current } = match &partition {
+        Readable::Data(partition) if is_debug => ListedOffsets { offsets: partition.offsets(), is_current: true },
         Readable::Data(partition) => confirmed_offsets(cx.broker, partition, leadership).await?,
         // Every node serves its own copy of the metadata log, which must stay readable without a controller.
         Readable::Meta(meta) => ListedOffsets { offsets: meta.offsets, is_current: true },
     };
+    let end = if is_debug { offsets.log_end } else { offsets.high_watermark };
     let not_available = match cx.version() >= FIRST_WITH_OFFSET_NOT_AVAILABLE {
         true => ErrorCode::OffsetNotAvailable,
         false => ErrorCode::LeaderNotAvailable,
@@ -98,23 +105,30 @@ async fn look_up(
         Ok(None) => Err(not_available),
         Err(ReadError::Removed) => Err(ErrorCode::UnknownTopicOrPartition),
         Err(e) => {
-            warn!(topic, partition = request.partition_index, "failed to look up an offset by timestamp: {e}");
+            log_limited!(
+                cx.broker.env.log_limiter,
+                warn,
+                (topic, request.partition_index),
+                topic,
+                partition = request.partition_index,
+                "failed to look up an offset by timestamp: {e}"
+            );
             Err(ErrorCode::KafkaStorageError)
         }
     };
     match request.timestamp {
         special if cx.version() < first_version_of(special) => Err(ErrorCode::UnsupportedVersion),
         LATEST | MAX_TIMESTAMP if !is_current => Err(not_available),
-        LATEST => Ok(at(offsets.high_watermark, offsets.leader_epoch)),
+        LATEST => Ok(at(end, offsets.leader_epoch)),
         EARLIEST | EARLIEST_LOCAL => {
             cx.broker.partitions.prefetch(partition.reader(), offsets.log_start, 1).await;
             Ok(at(offsets.log_start, partition.epoch_of(offsets.log_start)))
         }
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(at(-1, -1)),
-        MAX_TIMESTAMP | 0.. if offsets.high_watermark == 0 => timed(Ok(None)),
+        MAX_TIMESTAMP | 0.. if end == 0 => timed(Ok(None)),
         time @ (MAX_TIMESTAMP | 0..) => {
             // A search by timestamp can load the indexes of many segments and decompress batches.
-            let (reader, end) = (partition.reader().clone(), offsets.high_watermark);
+            let reader = partition.reader().clone();
             let permit = cx.broker.timestamp_searches.clone().acquire_owned().await;
             let search = move || {
                 let _permit = permit;

@@ -8,6 +8,7 @@ use chronik_protocol::messages::offset_for_leader_epoch_response::{EpochEndOffse
 use chronik_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
 use super::Context;
+use crate::partitions::ReadFrom;
 use crate::topics;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
@@ -36,7 +37,7 @@ async fn look_up(
     let partition = cx
         .broker
         .partitions
-        .readable(image, &found, requested.partition)
+        .readable(image, &found, requested.partition, ReadFrom::Leader, requested.current_leader_epoch)
         .await
         .map_err(|e| topics::deleted_topic_error(e, false))?;
     partition.check_epoch(requested.current_leader_epoch)?;

@@ -28,8 +28,6 @@ pub(crate) struct LeaderResponse<'a> {
     /// Complete record batches, with their offsets and leader epochs already assigned.
     pub(crate) records: &'a [u8],
     pub(crate) offsets: LeaderOffsets,
-    /// The leader's log end offset, or -1 if the response does not include it.
-    pub(crate) log_end: Offset,
     /// Whether this replica is in the ISR or the ELR, and so is expected to have all committed records.
     pub(crate) is_complete: bool,
     /// The leader's clean offset, if the leader may have removed tombstones at or after the fetch offset.
@@ -155,8 +153,11 @@ impl Partition {
         let State { role, log, .. } = &mut *state;
         let Role::Follower(follower) = role else { return NextFetch::BackOff };
         let mut action = follower.on_fetch_reply(position, response.result, &local_log, |epoch| epoch_end(log, epoch));
-        if action == FollowerAction::ListOffsets && response.log_end >= 0 {
-            action = follower.on_out_of_range(position, leader_start, response.log_end, &local_log);
+        let LeaderOffsets { log_start, high_watermark } = response.offsets;
+        if response.result == FetchReply::Failed(ErrorCode::OffsetOutOfRange) && high_watermark >= 0 {
+            // The high watermark can stand in for the leader's log end offset. If this log has records and ends beyond
+            // the leader's, the response has a diverging epoch instead, so this truncates only a log without records.
+            action = follower.on_out_of_range(position, leader_start, high_watermark.max(log_start), &local_log);
         }
         let is_outdated = matches!(action, FollowerAction::Append { .. })
             && follower.check_outdated(response.clean_offset, &local_log)

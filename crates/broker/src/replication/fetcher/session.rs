@@ -268,7 +268,6 @@ fn to_leader_response(data: &PartitionData, is_complete: bool) -> LeaderResponse
         is_complete,
         clean_offset: clean_offset::read(data),
         offsets: LeaderOffsets { log_start: data.log_start_offset, high_watermark: data.high_watermark },
-        log_end: if data.error_code == ErrorCode::OffsetOutOfRange.code() { data.last_stable_offset } else { -1 },
     }
 }
 

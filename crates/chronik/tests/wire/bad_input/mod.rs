@@ -19,7 +19,10 @@ mod records;
 
 use crate::support::batch::Batch;
 use crate::support::broker::Broker;
-use crate::support::requests::{NewTopic, PRODUCE, Topic, produce_one};
+use crate::support::requests::{
+    INCREMENTAL_ALTER_CONFIGS, NewTopic, PRODUCE, Topic, incremental_alter_configs, produce_one,
+};
+use crate::support::responses;
 use case::{Case, Mismatch, check_serving};
 
 /// Maximum growth of the broker's peak RSS over its initial RSS, in KiB. The broker may buffer 64 MiB of unread
@@ -103,6 +106,9 @@ fn run_and_measure(broker: &Broker, case: &Case, initial_rss: u64) -> (Result<()
 #[test]
 fn broker_rejects_bad_input_and_stays_healthy() {
     let mut broker = Broker::start_with(&[DECOMPRESSION_LIMIT]).unwrap_or_else(|e| panic!("{e}"));
+    if !broker.is_apache_kafka() {
+        log_suppressed_warnings(&broker);
+    }
     let fixture = prepare(&broker).unwrap_or_else(|e| panic!("fixture setup failed: {e}"));
     let cases = all_cases(&fixture);
     assert!(cases.len() >= MIN_CASES, "only {} test cases are defined", cases.len());
@@ -145,6 +151,15 @@ fn broker_rejects_bad_input_and_stays_healthy() {
         failures.join("\n"),
         tail(&broker.log())
     );
+}
+
+/// Makes the broker log the warnings that its rate limit suppresses, because the test expects one for each connection.
+fn log_suppressed_warnings(broker: &Broker) {
+    const BROKER_LOGGER: i8 = 8;
+    let request = incremental_alter_configs(1, (BROKER_LOGGER, "1"), &[("chronik_broker.log_limit", 0, Some("DEBUG"))]);
+    let response = broker.connect().and_then(|mut conn| conn.call(INCREMENTAL_ALTER_CONFIGS, 1, &request));
+    let errors = responses::incremental_alter_configs(1, &response.expect("request should get a response"));
+    assert_eq!(errors, Ok(vec![0]));
 }
 
 fn tail(log: &str) -> String {

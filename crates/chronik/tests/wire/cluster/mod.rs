@@ -4,6 +4,7 @@
 mod client;
 mod command_line;
 mod consistency;
+mod followers;
 mod growth;
 mod metadata;
 mod metrics;

@@ -139,13 +139,14 @@ impl TestTopic<'_> {
         }
     }
 
-    /// Fetches as a consumer from offset `next`, either from the leader or, with a rack ID (KIP-392), from `replica`.
+    /// Fetches as a consumer from offset `next`, either from the leader or from `replica` (KIP-392).
     fn fetch(&self, nodes: &Nodes, replica: Option<i32>, next: usize) -> responses::FetchedPartition {
-        let params = FetchParams { rack: if replica.is_some() { "any" } else { "" }, ..FetchParams::default() };
-        let request = fetch(11, params, &[(Topic::named(self.name), vec![FetchPartition::at(0, next as i64)])]);
+        // Only the leader serves version 10.
+        let (version, params) = (if replica.is_some() { 11 } else { 10 }, FetchParams::default());
+        let request = fetch(version, params, &[(Topic::named(self.name), vec![FetchPartition::at(0, next as i64)])]);
         let address = nodes.address(replica.unwrap_or_else(|| self.leader(nodes)));
-        let response = call(address, FETCH, 11, &request).expect("Fetch should get a response");
-        responses::fetch(11, &response).expect("response should parse").partitions.remove(0)
+        let response = call(address, FETCH, version, &request).expect("Fetch should get a response");
+        responses::fetch(version, &response).expect("response should parse").partitions.remove(0)
     }
 
     fn read(&self, nodes: &Nodes) {

@@ -65,11 +65,7 @@ fn a_consumer_reads_from_the_replica_in_its_rack() {
         let fetched = fetch_from(&nodes, leader, rack);
         assert_eq!((fetched.preferred_read_replica, values(&fetched)), (-1, vec![b"value".to_vec()]), "{rack}");
     }
-    assert_eq!(
-        fetch_from(&nodes, follower, "").error,
-        NOT_LEADER_OR_FOLLOWER,
-        "a consumer without a rack must fetch from the leader"
-    );
+    assert_eq!(values(&fetch_from(&nodes, follower, "")), [b"value"], "a follower should not require a rack");
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod attacks;
 mod authorization;
 mod client;
 mod consume;
+mod edge_cases;
 mod group_limits;
 mod group_offsets;
 mod limits;

@@ -28,6 +28,8 @@ pub const INVALID_TOPIC_EXCEPTION: i16 = 17;
 pub const NOT_ENOUGH_REPLICAS: i16 = 19;
 /// `acks` is not -1, 0 or 1.
 pub const INVALID_REQUIRED_ACKS: i16 = 21;
+/// The group ID is empty.
+pub const INVALID_GROUP_ID: i16 = 24;
 /// The group has no member with this ID.
 pub const UNKNOWN_MEMBER_ID: i16 = 25;
 /// The principal is not authorized for the topic.

@@ -87,6 +87,7 @@ pub fn env_on(disk: &SimDisk) -> Env {
         disk: Arc::new(disk.clone()),
         net: Arc::new(NoNet),
         tasks: Arc::new(TestRuntimeTasks),
+        log_limiter: Default::default(),
     }
 }
 
