@@ -31,6 +31,9 @@ fn normalize_topic_list(request: &mut MetadataRequest, version: i16) {
     }
 }
 
+/// The first Metadata version in whose response a topic name can be null. The request allows it from version 10.
+const FIRST_WITH_NULL_NAME: i16 = 12;
+
 define_api! {
     MetadataRequest => async normalize_and_handle;
     handled_by: AnyBroker, listeners: BrokerOnly, scheduling: Sequential, reads: Quorum, throttling: Always,
@@ -191,7 +194,8 @@ fn take_denied_topics(access: &Access, request: &mut MetadataRequest) -> Vec<Met
         None => access.topic_name(topic.topic_id).is_none_or(|name| access.authorize_topic(Operation::Describe, &name)),
     });
     let to_response = |topic: MetadataRequestTopic| {
-        let response = MetadataResponseTopic::default().with_error_code(TOPIC_DENIED).with_name(topic.name);
+        let name = topic.name.or_else(|| (access.version < FIRST_WITH_NULL_NAME).then(Default::default));
+        let response = MetadataResponseTopic::default().with_error_code(TOPIC_DENIED).with_name(name);
         response.with_topic_id(topic.topic_id).with_topic_authorized_operations(i32::MIN)
     };
     denied.into_iter().map(to_response).collect()

@@ -2,10 +2,10 @@
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
-use tracing::warn;
 
 use super::Context;
 use crate::handlers::prelude::*;
+use crate::log_limit::log_limited;
 
 /// The value (-1) that an InitProducerId request uses for a missing producer ID or epoch.
 const NONE: i64 = -1;
@@ -29,7 +29,9 @@ async fn handle(cx: &Context<'_>, request: InitProducerIdRequest) -> InitProduce
 
 async fn producer_id(cx: &Context<'_>, request: &InitProducerIdRequest) -> Result<(i64, i16), ErrorCode> {
     if let Some(transactional_id) = &request.transactional_id {
-        warn!(peer = %cx.origin.peer, transactional_id = %transactional_id.0, "rejected InitProducerId request with a transactional ID: Chronik does not support transactions");
+        log_limited!(cx.broker.env.log_limiter, warn, cx.origin.peer.ip(),
+            peer = %cx.origin.peer, transactional_id = %transactional_id.0,
+            "rejected InitProducerId request with a transactional ID: Chronik does not support transactions");
         return Err(ErrorCode::InvalidRequest);
     }
     // The producer ID and epoch must be both set or both unset (KIP-360).
@@ -38,7 +40,7 @@ async fn producer_id(cx: &Context<'_>, request: &InitProducerIdRequest) -> Resul
     }
     // Without a transactional ID, Kafka ignores the producer's existing ID and epoch and assigns a new ID.
     cx.broker.producer_ids.next().await.map(|id| (id, 0)).map_err(|e| {
-        warn!("failed to allocate a producer ID: {e}");
+        log_limited!(cx.broker.env.log_limiter, warn, (), "failed to allocate a producer ID: {e}");
         // Kafka also returns `COORDINATOR_LOAD_IN_PROGRESS` if it cannot allocate a producer ID, and clients of every
         // version retry on it.
         ErrorCode::CoordinatorLoadInProgress
@@ -59,7 +61,7 @@ fn guard(request: InitProducerIdRequest, access: &Arc<Access>) -> Guarded<InitPr
     };
     let error_response = |error: ErrorCode| {
         let response = InitProducerIdResponse::default().with_error_code(error.code());
-        response.with_producer_id(ProducerId(-1)).with_producer_epoch(-1)
+        response.with_producer_id(-1).with_producer_epoch(-1)
     };
     match error {
         None => Ok(Allowed::whole(request)),

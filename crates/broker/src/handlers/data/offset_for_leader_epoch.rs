@@ -10,6 +10,7 @@ use chronik_protocol::types::{LeaderEpoch, PartitionId};
 
 use super::Context;
 use crate::handlers::prelude::*;
+use crate::partitions::ReadFrom;
 use crate::topics;
 
 define_api! {
@@ -45,7 +46,7 @@ async fn look_up(
     let partition = cx
         .broker
         .partitions
-        .readable(image, &found, PartitionId(requested.partition))
+        .readable(image, &found, PartitionId(requested.partition), ReadFrom::Leader, LeaderEpoch(requested.current_leader_epoch))
         .await
         .map_err(|e| topics::deleted_topic_error(e, false))?;
     partition.check_epoch(LeaderEpoch(requested.current_leader_epoch))?;

@@ -25,6 +25,9 @@ define_api! {
 }
 
 async fn handle(cx: &Context<'_>, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+    if request.group_id.is_empty() {
+        return OffsetDeleteResponse::default().with_error_code(ErrorCode::InvalidGroupId.code());
+    }
     let image = cx.broker.controller.image();
     let exists =
         |name: &str, index: PartitionId| image.topic(name).is_some_and(|metadata| metadata.partition(index).is_some());

@@ -246,6 +246,19 @@ fn idempotent_producer_waits_until_its_corrupt_batch_is_repaired() {
     assert_eq!((fixture.append(2).base_offset, fixture.partition.offsets().log_end), (Offset(2), Offset(3)));
 }
 
+/// A response can combine a log start offset with a high watermark that was read before it.
+#[test]
+fn follower_below_the_leader_log_start_does_not_truncate_to_an_older_high_watermark() {
+    let partition = Fixture::with_three_segments().partition;
+    partition.apply_metadata(1, &led_by(2, 1), 0);
+    let position = partition.next_fetch().expect("the follower can fetch");
+    let result = FetchReply::Failed(ErrorCode::OffsetOutOfRange);
+    let offsets = LeaderOffsets { log_start: 5, high_watermark: 1 };
+    let response = LeaderResponse { result, records: &[], offsets, is_complete: true, clean_offset: None };
+    assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::BackOff);
+    assert_eq!(partition.offsets().log_end, 3);
+}
+
 #[test]
 fn follower_adopts_only_the_log_start_offset_in_the_metadata() {
     let partition = Fixture::with_three_segments().partition;
@@ -254,7 +267,7 @@ fn follower_adopts_only_the_log_start_offset_in_the_metadata() {
         let position = partition.next_fetch().expect("the follower can fetch");
         let offsets = LeaderOffsets { log_start: Offset(5), high_watermark: Offset(9) };
         let response =
-            LeaderResponse { result, records: &[], offsets, log_end: Offset(9), is_complete: true, clean_offset: None };
+            LeaderResponse { result, records: &[], offsets, is_complete: true, clean_offset: None };
         partition.apply_leader_response(&position, &response, 0);
         assert_eq!((partition.offsets().log_start, partition.offsets().log_end), (Offset(0), Offset(3)), "{result:?}");
     }
@@ -477,7 +490,6 @@ fn truncation_lowers_the_recovery_point_first() {
         result,
         records: &[],
         offsets,
-        log_end: Offset::UNKNOWN,
         is_complete: true,
         clean_offset: None,
     };
@@ -511,7 +523,6 @@ fn follower_resets_session_after_truncation_to_get_high_watermark() {
                 result,
                 records: &[],
                 offsets,
-                log_end: Offset::UNKNOWN,
                 is_complete: true,
                 clean_offset: None,
             },
@@ -548,7 +559,6 @@ fn follower_rejects_batch_with_epoch_newer_than_leader() {
                 result,
                 records,
                 offsets,
-                log_end: Offset::UNKNOWN,
                 is_complete: true,
                 clean_offset: None,
             },
@@ -581,7 +591,6 @@ fn follower_that_copied_a_compacted_log_keeps_its_last_batch_in_a_crash() {
         result,
         records: &records,
         offsets,
-        log_end: Offset::UNKNOWN,
         is_complete: false,
         clean_offset: None,
     };
@@ -614,7 +623,6 @@ fn follower_that_truncates_compacted_records_replicates_again() {
             result,
             records: &[],
             offsets,
-            log_end: Offset::UNKNOWN,
             is_complete: false,
             clean_offset: None,
         };

@@ -272,11 +272,6 @@ fn to_leader_response(data: &PartitionData, is_complete: bool) -> LeaderResponse
             log_start: Offset(data.log_start_offset),
             high_watermark: Offset(data.high_watermark),
         },
-        log_end: if data.error_code == ErrorCode::OffsetOutOfRange.code() {
-            Offset(data.last_stable_offset)
-        } else {
-            Offset::UNKNOWN
-        },
     }
 }
 
