@@ -9,7 +9,7 @@ use std::io;
 use std::sync::Arc;
 
 use chronik_env::fs::is_resource_exhausted;
-use chronik_protocol::types::{Offset, PartitionId};
+use chronik_protocol::types::{BrokerId, Offset, PartitionId};
 use chronik_storage::checkpoint::{self, CheckpointError};
 use chronik_storage::{CheckpointedOffsets, LastShutdown};
 use parking_lot::Mutex;
@@ -228,7 +228,7 @@ pub(crate) mod tests {
         let options = real::Options { workers: 1, ..real::Options::default() };
         let (mut env, _) = real::env(&options).expect("the environment starts");
         (env.random, env.disk) = (Random::from_seed(1), Arc::new(disk.clone()));
-        Arc::new(DataDir::open(env, Path::new(DIR), (1, true), None).expect("the data directory opens"))
+        Arc::new(DataDir::open(env, Path::new(DIR), (BrokerId(1), true), None).expect("the data directory opens"))
     }
 
     fn high_watermarks(disk: &SimDisk) -> String {

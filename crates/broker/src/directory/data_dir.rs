@@ -229,7 +229,7 @@ impl DataDir {
     /// Opens an existing data directory, regardless of its node ID and cluster ID.
     pub(crate) fn open_existing(env: Env, path: &Path) -> Result<Self, DataDirError> {
         match read_identity(&*env.disk, path)? {
-            Some(_) => DataDir::open(env, path, (-1, false), None),
+            Some(_) => DataDir::open(env, path, (BrokerId::NONE, false), None),
             None => Err(DataDirError::Missing { dir: path.display().to_string() }),
         }
     }

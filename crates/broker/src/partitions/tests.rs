@@ -8,7 +8,7 @@ use std::time::Duration;
 use chronik_env::block::BlockPool;
 use chronik_metadata::request::{CreateTopics, DeleteTopics, NewTopic, TopicDefaults, TopicRef};
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::types::{PartitionId, TopicName};
+use chronik_protocol::types::{BrokerId, PartitionId, TopicName};
 
 use super::Partitions;
 use crate::directory::{Checkpoints, DataDir};
@@ -28,8 +28,9 @@ fn create_topic(running: &TestBroker) {
 fn separate_partitions(running: &TestBroker) -> Partitions {
     let api = &running.broker.api;
     let (env, controller) = (api.data.env.clone(), api.controller.clone());
-    let dir =
-        Arc::new(DataDir::open(env.clone(), Path::new("/other"), (1, true), None).expect("the data directory opens"));
+    let dir = Arc::new(
+        DataDir::open(env.clone(), Path::new("/other"), (BrokerId(1), true), None).expect("the data directory opens"),
+    );
     let checkpoints = Arc::new(Checkpoints::open(dir.clone()).expect("the checkpoints load"));
     Partitions::new(env, dir, checkpoints, api.data.settings.clone(), controller, BlockPool::default())
 }

@@ -294,7 +294,10 @@ fn valid_histories_have_no_violations() {
     assert_eq!(check_group(|group| group.committed(0).check_read(5, 5)), [""; 0]);
     assert_eq!(check_group(|_| check_stale_commit(1, 22)), [""; 0]);
     assert_eq!(check_leader_with_prefix(&log(), 4, 2), [""; 0], "the missing entries belong to the leader's own epoch");
-    assert_eq!(check_stale_response(&Response::RegisterBroker(Err(RegisterBrokerError::Duplicate(1)))), Ok(()));
+    assert_eq!(
+        check_stale_response(&Response::RegisterBroker(Err(RegisterBrokerError::Duplicate(BrokerId(1))))),
+        Ok(())
+    );
     assert_eq!(check_voter_changes(&[(1, &[1]), (1, &[2]), (1, &[3]), (2, &[]), (2, &[4])]), [""; 0]);
     assert_eq!(check_group_request(1, 1), [""; 0]);
     assert_eq!(

@@ -141,18 +141,18 @@ fn guard(mut request: DeleteTopicsRequest, access: &Arc<Access>) -> Guarded<Dele
     let denied_names = denied_names.into_iter().map(|name| (Some(name), Default::default()));
     let denied = denied.into_iter().map(|topic| (topic.name, topic.topic_id));
     let to_result = |(name, topic_id): (Option<TopicName>, _)| {
-            let may_describe = |name: &str| access.is_allowed(Operation::Describe, ResourceType::Topic, name);
-            let (name, unknown) = match name {
-                Some(name) => {
-                    let is_unknown = may_describe(&name) && !access.has_topic(&name);
-                    (Some(name), is_unknown.then_some(ErrorCode::UnknownTopicOrPartition))
-                }
-                None => match access.topic_name(topic_id) {
-                    Some(name) => (may_describe(&name).then(|| TopicName(text(name))), None),
-                    None => (None, Some(ErrorCode::UnknownTopicId)),
-                },
-            };
-            let (error, message) = unknown.map_or((TOPIC_DENIED, topic_message()), |error| (error.code(), None));
+        let may_describe = |name: &str| access.is_allowed(Operation::Describe, ResourceType::Topic, name);
+        let (name, unknown) = match name {
+            Some(name) => {
+                let is_unknown = may_describe(&name) && !access.has_topic(&name);
+                (Some(name), is_unknown.then_some(ErrorCode::UnknownTopicOrPartition))
+            }
+            None => match access.topic_name(topic_id) {
+                Some(name) => (may_describe(&name).then(|| TopicName(text(name))), None),
+                None => (None, Some(ErrorCode::UnknownTopicId)),
+            },
+        };
+        let (error, message) = unknown.map_or((TOPIC_DENIED, topic_message()), |error| (error.code(), None));
         let result = DeletableTopicResult::default().with_name(name).with_topic_id(topic_id);
         result.with_error_code(error).with_error_message(message)
     };

@@ -34,7 +34,9 @@ async fn handle(cx: &Context<'_>, request: DescribeProducersRequest) -> Describe
             }
             let response = PartitionResponse::default().with_partition_index(index).with_error_message(None);
             let partition = match topic.filter(|topic| topic.partition(PartitionId(index)).is_some()) {
-                Some(topic) => cx.broker.partitions.open(topic, PartitionId(index), Partitions::get_serving_replica).await,
+                Some(topic) => {
+                    cx.broker.partitions.open(topic, PartitionId(index), Partitions::get_serving_replica).await
+                }
                 None => Err(ErrorCode::UnknownTopicOrPartition),
             };
             partitions.push(match partition {

@@ -695,7 +695,7 @@ async fn find(cx: &Context<'_>, image: &Image, target: &Target, params: &FetchPa
             }
         }
         _ => {
-            let client_epoch = target.request.current_leader_epoch.max(NO_EPOCH);
+            let client_epoch = LeaderEpoch(target.request.current_leader_epoch).max(NO_EPOCH);
             partitions.readable(image, &found, *index, params.read_from, client_epoch).await
         }
     };

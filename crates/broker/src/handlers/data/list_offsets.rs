@@ -53,7 +53,7 @@ async fn handle(cx: &Context<'_>, request: ListOffsetsRequest) -> ListOffsetsRes
             *topic_counts.entry(partition.partition_index).or_default() += 1;
         }
     }
-    let is_debug = request.replica_id.0 == DEBUGGING_CONSUMER;
+    let is_debug = request.replica_id == DEBUGGING_CONSUMER;
     let (mut topics, mut leadership) = (Vec::with_capacity(request.topics.len()), None);
     for topic in &request.topics {
         let topic_counts = &counts[topic.name.as_str()];

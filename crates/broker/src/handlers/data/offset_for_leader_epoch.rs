@@ -46,7 +46,13 @@ async fn look_up(
     let partition = cx
         .broker
         .partitions
-        .readable(image, &found, PartitionId(requested.partition), ReadFrom::Leader, LeaderEpoch(requested.current_leader_epoch))
+        .readable(
+            image,
+            &found,
+            PartitionId(requested.partition),
+            ReadFrom::Leader,
+            LeaderEpoch(requested.current_leader_epoch),
+        )
         .await
         .map_err(|e| topics::deleted_topic_error(e, false))?;
     partition.check_epoch(LeaderEpoch(requested.current_leader_epoch))?;

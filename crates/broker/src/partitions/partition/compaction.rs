@@ -234,7 +234,7 @@ impl Partition {
                 error!(%topic, %partition, "the log cannot be compacted while it contains corrupt records: {e}")
             }
             CompactionError::Io(_) | CompactionError::Replace(_) => {
-                warn!(%topic, partition, "compaction failed and will be retried: {e}")
+                warn!(%topic, %partition, "compaction failed and will be retried: {e}")
             }
         }
     }

@@ -80,7 +80,8 @@ impl Fixture {
         let (mut env, _) =
             real::env(&real::Options { workers: 1, ..real::Options::default() }).expect("the environment starts");
         (env.random, env.disk, env.tasks) = (Random::from_seed(1), Arc::new(disk.clone()), syncs.clone());
-        let dir = Arc::new(DataDir::open(env, Path::new(DIR), (1, true), None).expect("the data directory opens"));
+        let dir =
+            Arc::new(DataDir::open(env, Path::new(DIR), (BrokerId(1), true), None).expect("the data directory opens"));
         dir.unclean().finish_recovery(BTreeSet::new()).expect("recovery finishes");
         let key = PartitionKey { topic_id: Uuid::from_u128(7), index: PartitionId(0) };
         let checkpointed = CheckpointedOffsets { log_start_offset: Offset(0), recovery_point: Offset(0) };
@@ -250,10 +251,10 @@ fn idempotent_producer_waits_until_its_corrupt_batch_is_repaired() {
 #[test]
 fn follower_below_the_leader_log_start_does_not_truncate_to_an_older_high_watermark() {
     let partition = Fixture::with_three_segments().partition;
-    partition.apply_metadata(1, &led_by(2, 1), 0);
+    partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
     let position = partition.next_fetch().expect("the follower can fetch");
     let result = FetchReply::Failed(ErrorCode::OffsetOutOfRange);
-    let offsets = LeaderOffsets { log_start: 5, high_watermark: 1 };
+    let offsets = LeaderOffsets { log_start: Offset(5), high_watermark: Offset(1) };
     let response = LeaderResponse { result, records: &[], offsets, is_complete: true, clean_offset: None };
     assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::BackOff);
     assert_eq!(partition.offsets().log_end, 3);
@@ -266,8 +267,7 @@ fn follower_adopts_only_the_log_start_offset_in_the_metadata() {
     for result in [FetchReply::Records { first: None }, FetchReply::Failed(ErrorCode::OffsetOutOfRange)] {
         let position = partition.next_fetch().expect("the follower can fetch");
         let offsets = LeaderOffsets { log_start: Offset(5), high_watermark: Offset(9) };
-        let response =
-            LeaderResponse { result, records: &[], offsets, is_complete: true, clean_offset: None };
+        let response = LeaderResponse { result, records: &[], offsets, is_complete: true, clean_offset: None };
         partition.apply_leader_response(&position, &response, 0);
         assert_eq!((partition.offsets().log_start, partition.offsets().log_end), (Offset(0), Offset(3)), "{result:?}");
     }
@@ -486,13 +486,7 @@ fn truncation_lowers_the_recovery_point_first() {
     let position = partition.next_fetch().expect("the follower can fetch");
     let result = FetchReply::Diverges(EpochEnd { epoch: LeaderEpoch(0), end_offset: Offset(1) });
     let offsets = LeaderOffsets { log_start: Offset(0), high_watermark: Offset(1) };
-    let response = LeaderResponse {
-        result,
-        records: &[],
-        offsets,
-        is_complete: true,
-        clean_offset: None,
-    };
+    let response = LeaderResponse { result, records: &[], offsets, is_complete: true, clean_offset: None };
     fixture.disk.set_capacity(0);
     assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::BackOff);
     assert_eq!((partition.offsets().log_end, recovery_point()), (Offset(3), Offset(3)));
@@ -519,13 +513,7 @@ fn follower_resets_session_after_truncation_to_get_high_watermark() {
         let position = partition.next_fetch().expect("the follower can fetch");
         partition.apply_leader_response(
             &position,
-            &LeaderResponse {
-                result,
-                records: &[],
-                offsets,
-                is_complete: true,
-                clean_offset: None,
-            },
+            &LeaderResponse { result, records: &[], offsets, is_complete: true, clean_offset: None },
             0,
         )
     };
@@ -555,13 +543,7 @@ fn follower_rejects_batch_with_epoch_newer_than_leader() {
             (partition.next_fetch().expect("the follower can fetch"), FetchReply::Records { first: Some(Offset(1)) });
         partition.apply_leader_response(
             &position,
-            &LeaderResponse {
-                result,
-                records,
-                offsets,
-                is_complete: true,
-                clean_offset: None,
-            },
+            &LeaderResponse { result, records, offsets, is_complete: true, clean_offset: None },
             0,
         )
     };
@@ -587,13 +569,7 @@ fn follower_that_copied_a_compacted_log_keeps_its_last_batch_in_a_crash() {
         FetchReply::Records { first: Some(Offset(0)) },
         LeaderOffsets { log_start: Offset(0), high_watermark: Offset(6) },
     );
-    let response = LeaderResponse {
-        result,
-        records: &records,
-        offsets,
-        is_complete: false,
-        clean_offset: None,
-    };
+    let response = LeaderResponse { result, records: &records, offsets, is_complete: false, clean_offset: None };
     assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::Continue);
     partition.flush();
 
@@ -619,13 +595,7 @@ fn follower_that_truncates_compacted_records_replicates_again() {
         let result = FetchReply::Diverges(EpochEnd { epoch: LeaderEpoch(0), end_offset: Offset(2) });
         // The metadata does not confirm this log start offset, so the log must not restart there.
         let offsets = LeaderOffsets { log_start: Offset(1), high_watermark: Offset(2) };
-        let response = LeaderResponse {
-            result,
-            records: &[],
-            offsets,
-            is_complete: false,
-            clean_offset: None,
-        };
+        let response = LeaderResponse { result, records: &[], offsets, is_complete: false, clean_offset: None };
         assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::ResetSession);
         assert_eq!(partition.offsets().log_end, expected_end);
     }

@@ -95,7 +95,7 @@ fn follower_serves_consumers_debug_list_offsets_and_describe_producers() {
     let request = DescribeProducersRequest::default().with_topics(vec![topic]);
     let producers = |id| {
         let described = send(&nodes, id, 0, &request).topics.remove(0).partitions.remove(0);
-        (described.error_code, described.active_producers.iter().map(|state| state.producer_id.0).collect::<Vec<_>>())
+        (described.error_code, described.active_producers.iter().map(|state| state.producer_id).collect::<Vec<_>>())
     };
     assert_eq!([FOLLOWER, 3].map(producers), [(NONE, vec![42]), (NOT_LEADER_OR_FOLLOWER, vec![])]);
 }

@@ -60,7 +60,7 @@ async fn start(brokers: &Brokers, nodes: &[usize]) {
 /// Requests a transfer of the metadata log's leadership to `node`.
 async fn request_transfer(brokers: &Brokers, node: usize) {
     let transfer = move |cluster: &mut Cluster| {
-        cluster.controllers()().iter().for_each(|handle| drop(handle.log().transfer(node as i32 + 1)));
+        cluster.controllers()().iter().for_each(|handle| drop(handle.log().transfer(BrokerId(node as i32 + 1))));
     };
     brokers.with_cluster(transfer).await;
 }
