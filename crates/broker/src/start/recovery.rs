@@ -249,6 +249,8 @@ mod tests {
                 ..QuorumView::default()
             }),
             is_copy: false,
+            supported_level: 1,
+            cluster_level: 0,
         }
     }
 

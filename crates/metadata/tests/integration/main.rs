@@ -22,3 +22,4 @@ mod scram;
 mod sessions;
 mod snapshots;
 mod unclean_recovery;
+mod upgrades;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_metadata::controller::{Controller, ControllerConfig};
 use chronik_metadata::error::{JoinQuorumError, RegisterBrokerError, UnregisterBrokerError};
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::image::DRAIN_CONFIG;
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::*;

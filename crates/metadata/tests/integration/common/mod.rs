@@ -2,6 +2,7 @@
 
 use chronik_metadata::controller::{Controller, ControllerConfig, Decision, TickResult};
 use chronik_metadata::error::HeartbeatError;
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::record::{
     AclRecord, ConsumerGroupRecord, ConsumerMember, ConsumerTarget, Endpoint, GroupMember, GroupRecord,
     OwnedPartitions, TopicPartitions,
@@ -54,6 +55,7 @@ pub fn heartbeat(broker_id: impl Into<BrokerId>) -> impl Fn(&Image) -> BrokerHea
         fingerprint: None,
         disk: Default::default(),
         sync_latency: Default::default(),
+        supported_level: LATEST_LEVEL,
     }
 }
 
@@ -123,6 +125,7 @@ pub fn register(broker_id: impl Into<BrokerId>, incarnation: u128, rack: Option<
         endpoints: vec![endpoint],
         rack,
         previous_epoch: None,
+        supported_level: LATEST_LEVEL,
     }
 }
 

@@ -13,6 +13,7 @@ use chronik_env::random::Random;
 use chronik_env::sim_disk::SimDisk;
 use chronik_env::task::{Job, Tasks};
 use chronik_metadata::Image;
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::record::{Id, PartitionRecord, QuorumMember, Record, TopicRecord};
 use chronik_metadata::request::{Activate, CreateTopicResult, CreateTopics, NewTopic, RegisterBroker, TopicDefaults};
 use chronik_protocol::types::{BrokerId, LeaderEpoch};
@@ -195,6 +196,7 @@ pub async fn register(handle: &ControllerHandle, broker_id: impl Into<BrokerId>)
         endpoints: vec![],
         rack: None,
         previous_epoch: None,
+        supported_level: LATEST_LEVEL,
     };
     with_timeout(handle.register_broker(broker))
         .await
