@@ -97,8 +97,15 @@ async fn restart_ms(env: &Env, dir: &Path, writer: Writer) -> f64 {
     if writer == Writer::Raft {
         // The first request to join only makes this node the single voter.
         let (node_id, directory_id, host) = (2, Uuid::from_u128(2), String::new());
-        let join =
-            JoinQuorum { node_id: BrokerId(node_id), directory_id, host, port: 0, has_log: false, is_empty: true, supported_level: LATEST_LEVEL };
+        let join = JoinQuorum {
+            node_id: BrokerId(node_id),
+            directory_id,
+            host,
+            port: 0,
+            has_log: false,
+            is_empty: true,
+            supported_level: LATEST_LEVEL,
+        };
         wait(Some(controller.queue(Request::JoinQuorum(join)))).await;
     }
     controller.shutdown().await;

@@ -123,7 +123,7 @@ pub fn name(node: usize) -> String {
 
 /// Returns the `node.id` of the broker with index `node`.
 pub fn node_id(node: usize) -> BrokerId {
-    node as BrokerId + 1
+    BrokerId(node as i32 + 1)
 }
 
 impl Cluster {

@@ -304,7 +304,7 @@ impl FaultDriver {
     /// already be raising the feature level.
     fn can_downgrade(&self, cluster: &Cluster) -> bool {
         let image = cluster.checker().lock().newest_image().unwrap_or_default();
-        let is_member = |node: usize| image.quorum().any(|member| member.node_id == cluster::node_id(node));
+        let is_member = |node: usize| image.quorum().any(|member| member.node_id() == cluster::node_id(node));
         (0..cluster.size()).any(|node| Some(node) != self.leaving_node && cluster.is_old(node) && is_member(node))
     }
 

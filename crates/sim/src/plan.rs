@@ -433,7 +433,7 @@ impl Plan {
             IgnoredFsync => vec![Fault::IgnoredFsync { node: *rng.pick(&self.bad_nodes) }],
             ReplacedMetadata => vec![Fault::ReplacedMetadata],
             CorruptReplicas => {
-                let damage = Damage::Record { offset: rng.below(20) as Offset, deletes_segment: rng.one_in(4) };
+                let damage = Damage::Record { offset: Offset(rng.below(20) as i64), deletes_segment: rng.one_in(4) };
                 let outage = *rng.pick(&[Outage::Shutdown, Outage::Crash(CrashMode::Process)]);
                 let count = count.max(*rng.pick(&[1, self.nodes]));
                 let nodes = subset(rng, self.nodes, count).into_iter();

@@ -201,7 +201,10 @@ pub(crate) async fn recover(
         let highest = highest.map(|metadata| metadata.leader_epoch).max().unwrap_or(LeaderEpoch::UNKNOWN);
         (all, highest.saturating_add(RECOVERY_EPOCH_BUMP))
     } else {
-        ([queue.partitions.unclean_leaders(&image), queue.partitions.elrs_to_leave(&image)].concat(), LeaderEpoch::UNKNOWN)
+        (
+            [queue.partitions.unclean_leaders(&image), queue.partitions.elrs_to_leave(&image)].concat(),
+            LeaderEpoch::UNKNOWN,
+        )
     };
     for chunk in to_bump.chunks(PARTITIONS_PER_REQUEST) {
         bump_epochs(controller, queue.partitions.epoch_bump_request(chunk, above), max_wait).await?;

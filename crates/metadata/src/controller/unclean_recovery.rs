@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionKey};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionKey};
 
 use super::log_comparison::{Choice, ElectionKind, ElectionRules, Replica, choose};
 use super::sessions::BrokerStatus;
@@ -163,7 +163,8 @@ impl UncleanRecovery {
     ) -> Option<(BrokerId, Record)> {
         if !builder.image.supports(Feature::LogReports) {
             let leader = *partition.elr().iter().chain(partition.replicas()).find(|id| builder.is_serving(**id))?;
-            let unknown = LogSummary { trust: LogTrust::Crashed, last_epoch: -1, end_offset: 0 };
+            let unknown =
+                LogSummary { trust: LogTrust::Crashed, last_epoch: LeaderEpoch::UNKNOWN, end_offset: Offset(0) };
             return Some((leader, unclean_election_record(key, partition, leader, &unknown)));
         }
         let reports = self.partitions.get(&key).filter(|reports| reports.leader_epoch == partition.leader_epoch)?;

@@ -35,8 +35,15 @@ fn single_voter() -> Controller {
 /// Sends a request for `node_id` to join the quorum. If `has_log` is false, the node reports an empty data directory.
 fn join(controller: &mut Controller, node_id: i32, directory: u128, has_log: bool) -> Result<JoinedQuorum, i16> {
     let (directory_id, host) = (Uuid::from_u128(directory), format!("h{node_id}"));
-    let request =
-        JoinQuorum { node_id: BrokerId(node_id), directory_id, host, port: 9092, has_log, is_empty: !has_log, supported_level: LATEST_LEVEL };
+    let request = JoinQuorum {
+        node_id: BrokerId(node_id),
+        directory_id,
+        host,
+        port: 9092,
+        has_log,
+        is_empty: !has_log,
+        supported_level: LATEST_LEVEL,
+    };
     match controller.handle(1, Request::JoinQuorum(request)).response {
         Response::JoinQuorum(joined) => joined.map_err(|e| e.code().code()),
         other => panic!("{other:?}"),
@@ -108,6 +115,7 @@ fn node_with_empty_disk_is_recognized_by_its_address() {
             port: 9092,
             has_log: false,
             is_empty: true,
+            supported_level: LATEST_LEVEL,
         };
         match controller.handle(1, Request::JoinQuorum(request)).response {
             Response::JoinQuorum(Ok(joined)) => {
@@ -274,7 +282,15 @@ fn node_that_lost_only_metadata_stays_in_elr_if_peers_are_down() {
         send_heartbeat(&mut controller, 0, unready).expect("the broker is registered");
     }
     let (directory_id, host) = (Uuid::from_u128(2), "h2".to_owned());
-    let request = JoinQuorum { node_id: BrokerId(2), directory_id, host, port: 9092, has_log: false, is_empty: false, supported_level: LATEST_LEVEL };
+    let request = JoinQuorum {
+        node_id: BrokerId(2),
+        directory_id,
+        host,
+        port: 9092,
+        has_log: false,
+        is_empty: false,
+        supported_level: LATEST_LEVEL,
+    };
     controller.handle(1, Request::JoinQuorum(request));
     assert_eq!(controller.pending_image().topic("t").expect("the topic exists").partitions()[0].elr(), [2, 3]);
 }

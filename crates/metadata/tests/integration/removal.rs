@@ -115,6 +115,7 @@ impl Cluster {
             port: 9092,
             has_log,
             is_empty: !has_log,
+            supported_level: LATEST_LEVEL,
         };
         matches!(self.handle(Request::JoinQuorum(request)), Response::JoinQuorum(Ok(_)))
     }
@@ -258,6 +259,7 @@ fn delayed_requests_do_not_restore_a_removed_node() {
         port: 9092,
         has_log: true,
         is_empty: false,
+        supported_level: LATEST_LEVEL,
     };
     let response = cluster.handle(Request::JoinQuorum(late.clone()));
     assert_eq!(response, Response::JoinQuorum(Err(JoinQuorumError::Removed(BrokerId(3)))));

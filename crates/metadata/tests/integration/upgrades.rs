@@ -5,6 +5,7 @@ use chronik_metadata::feature_level::{FeatureLevelError, LATEST_LEVEL};
 use chronik_metadata::record::GroupRecord;
 use chronik_metadata::request::*;
 use chronik_metadata::{Image, Record};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
 
 use crate::common::*;
 
@@ -13,9 +14,9 @@ const SESSION_MS: u64 = 9_000;
 /// Returns the controller of a new cluster at level 1, in which only its own broker 1 has registered.
 fn founder(expected_nodes: usize) -> Controller {
     let config = ControllerConfig { initial_level: 1, expected_nodes, ..ControllerConfig::default() };
-    let mut controller = Controller::new(1, 1, Image::default(), config);
+    let mut controller = Controller::new(1, LeaderEpoch(1), Image::default(), config);
     let incarnation_id = uuid::Uuid::from_u128(1);
-    controller.handle(1, Request::Activate(Activate { node_id: 1, incarnation_id, ..Activate::default() }));
+    controller.handle(1, Request::Activate(Activate { node_id: BrokerId(1), incarnation_id, ..Activate::default() }));
     controller.handle(1, Request::RegisterBroker(register(1, 1, None)));
     controller
 }
@@ -28,7 +29,10 @@ fn old_cluster() -> Controller {
         confirm(&mut controller, 0, id, 1);
     }
     controller.handle(1, set_configs(ConfigResource::Broker(None), &[("min.insync.replicas", Some("2"))]));
-    create_topic(&mut controller, NewTopic { assignments: vec![(0, vec![2, 3])], ..new_topic("t", -1, -1) });
+    create_topic(
+        &mut controller,
+        NewTopic { assignments: vec![(PartitionId(0), vec![BrokerId(2), BrokerId(3)])], ..new_topic("t", -1, -1) },
+    );
     controller
 }
 
@@ -47,7 +51,7 @@ fn fence_both(controller: &mut Controller) {
 
 fn leader_and_elr(controller: &Controller) -> (i32, Vec<i32>) {
     let partition = &controller.pending_image().topic("t").expect("the topic exists").partitions()[0];
-    (partition.leader, partition.elr().to_vec())
+    (partition.leader.0, partition.elr().iter().map(|id| id.0).collect())
 }
 
 #[test]
@@ -84,7 +88,8 @@ fn records_at_level_1_have_no_owner_and_no_removal_bound() {
     let group = GroupRecord { group_id: "g".to_owned(), owner: "User:a".to_owned(), ..GroupRecord::default() };
     let records = controller.handle(1, Request::StoreGroup(StoreGroup { group })).records;
     assert!(matches!(&records[..], [Record::Group(group)] if group.owner.is_empty()), "{records:?}");
-    let partitions = vec![Reassignment { topic: "t".to_owned(), partition: 0, replicas: Some(vec![2]) }];
+    let partitions =
+        vec![Reassignment { topic: "t".to_owned(), partition: PartitionId(0), replicas: Some(vec![BrokerId(2)]) }];
     let request = AlterPartitionReassignments { partitions, allow_replication_factor_change: true };
     let records = controller.handle(1, Request::AlterPartitionReassignments(request)).records;
     assert_eq!(records.iter().map(Record::name).collect::<Vec<_>>(), ["PartitionChange"]);
@@ -95,8 +100,13 @@ fn elections_at_level_1_need_no_reports_and_skip_a_broker_that_lost_records() {
     for is_unclean in [false, true] {
         let mut controller = old_cluster();
         fence_both(&mut controller);
-        let partitions = vec![(controller.pending_image().topic("t").expect("the topic exists").id, 0)];
-        let request = RaiseLeaderEpochs { broker_id: 2, broker_epoch: None, partitions, above_epoch: -1 };
+        let partitions = vec![(controller.pending_image().topic("t").expect("the topic exists").id, PartitionId(0))];
+        let request = RaiseLeaderEpochs {
+            broker_id: BrokerId(2),
+            broker_epoch: None,
+            partitions,
+            above_epoch: LeaderEpoch::UNKNOWN,
+        };
         controller.handle(1, Request::RaiseLeaderEpochs(request));
         confirm(&mut controller, SESSION_MS, 2, 1);
         assert_eq!(leader_and_elr(&controller), (-1, vec![3]));

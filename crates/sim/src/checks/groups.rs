@@ -86,7 +86,7 @@ impl GroupHistory {
     }
 
     /// Records that a member has revoked one partition.
-    pub fn record_partition_revocation(&mut self, partition: PartitionId, member_id: &str) {
+    pub fn record_partition_revocation(&mut self, partition: i32, member_id: &str) {
         if let Some(owner) = self.owners.get_mut(&partition).filter(|owner| owner.member_id == member_id) {
             owner.has_revoked = true;
         }

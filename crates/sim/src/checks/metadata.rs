@@ -195,7 +195,7 @@ impl MetadataChecker {
         let Some(cluster_id) = image.cluster_id().map(str::to_owned) else { return violations };
         violations.extend(check_isrs(image));
         for (id, supported) in self.old_nodes.iter().filter(|(_, supported)| **supported < image.feature_level()) {
-            if image.broker(*id).is_some() || image.quorum().any(|member| member.node_id == *id) {
+            if image.broker(*id).is_some() || image.quorum().any(|member| member.node_id() == *id) {
                 violations.push(format!("M14: node {id} is a member, but supports only feature level {supported}"));
             }
         }

@@ -3,14 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_protocol::types::Offset;
-
 /// The writes of one producer, which numbers its records and sends each of them once, one at a time.
 #[derive(Default)]
 pub struct UncleanHistory {
     sent: u64,
     /// The offset at which each record was acknowledged, by record number.
-    acked: BTreeMap<u64, Offset>,
+    acked: BTreeMap<u64, i64>,
 }
 
 impl UncleanHistory {
@@ -20,7 +18,7 @@ impl UncleanHistory {
         self.sent - 1
     }
 
-    pub fn record_ack(&mut self, number: u64, offset: Offset) {
+    pub fn record_ack(&mut self, number: u64, offset: i64) {
         self.acked.insert(number, offset);
     }
 
@@ -29,7 +27,7 @@ impl UncleanHistory {
     /// # Errors
     ///
     /// Describes the first record that violates the invariant.
-    pub fn check(&self, records: impl IntoIterator<Item = (Offset, u64)>) -> Result<(), String> {
+    pub fn check(&self, records: impl IntoIterator<Item = (i64, u64)>) -> Result<(), String> {
         let (mut seen, mut last_acked) = (BTreeSet::new(), None);
         for (offset, number) in records {
             let problem = match self.acked.get(&number) {

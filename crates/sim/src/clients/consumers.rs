@@ -9,7 +9,7 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use chronik_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use chronik_protocol::messages::{ConsumerGroupHeartbeatRequest, GroupId, OffsetCommitRequest};
-use chronik_protocol::types::{Offset, PartitionId, TopicId};
+use chronik_protocol::types::TopicId;
 use tokio::time::{Instant, sleep};
 
 use super::members::fetch_offset;
@@ -30,7 +30,7 @@ struct Consumer {
     epoch: i32,
     topic_id: TopicId,
     /// The owned partitions, each with its last offset once the member has fetched the committed one.
-    owned: BTreeMap<PartitionId, Option<Offset>>,
+    owned: BTreeMap<i32, Option<i64>>,
     /// Whether a commit got no response. The member must then leave, because that commit could overwrite a later one.
     is_in_doubt: bool,
 }
@@ -127,7 +127,7 @@ impl Consumer {
         }
     }
 
-    async fn commit(&mut self, partition: PartitionId, offset: Offset) {
+    async fn commit(&mut self, partition: i32, offset: i64) {
         let run = self.client.run.clone();
         run.history.lock().group(GROUP).committed(partition).begin_write(offset);
         let one = OffsetCommitRequestPartition::default().with_partition_index(partition).with_committed_offset(offset);

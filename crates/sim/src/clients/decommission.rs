@@ -21,7 +21,7 @@ pub async fn remove_node(run: RunContext, node: usize) {
     loop {
         let image = run.checker.lock().newest_image().unwrap_or_default();
         let is_stopped = run.history.lock().stops_leaving_node;
-        let is_member = image.broker(id).is_some() || image.quorum().any(|member| member.node_id == id);
+        let is_member = image.broker(id).is_some() || image.quorum().any(|member| member.node_id() == id);
         if was_emptied && !is_member {
             run.history.lock().stops_leaving_node = true;
             if is_stopped {
@@ -36,7 +36,7 @@ pub async fn remove_node(run: RunContext, node: usize) {
         } else {
             was_emptied = true;
             let voters = || image.quorum().filter(|member| member.role == QuorumMember::VOTER);
-            let is_dispensable = voters().count() >= 3 || voters().all(|voter| voter.node_id != id);
+            let is_dispensable = voters().count() >= 3 || voters().all(|voter| voter.node_id() != id);
             if is_dispensable && run.below(if run.is_over() { 1 } else { 20 }) == 0 {
                 run.history.lock().stops_leaving_node = true;
             }

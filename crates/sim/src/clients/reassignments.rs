@@ -49,7 +49,7 @@ fn partitions(run: &RunContext) -> Vec<(Client, i32)> {
 
 /// Returns a random subset of the brokers, in random order.
 fn random_target(run: &RunContext) -> Target {
-    let mut ids: Vec<_> = run.plan.staying_nodes().map(|node| BrokerId(node_id(node))).collect();
+    let mut ids: Vec<_> = run.plan.staying_nodes().map(node_id).collect();
     let count = run.plan.min_replicas + run.below((ids.len() + 1 - run.plan.min_replicas) as u64) as usize;
     (0..count).map(|_| ids.swap_remove(run.below(ids.len() as u64) as usize)).collect()
 }
