@@ -188,6 +188,13 @@ impl BatchHeader {
     }
 }
 
+/// Returns a copy of a batch without the transactional flag. `body` is the data after the 61-byte header.
+pub fn without_transactional_flag(header: &BatchHeader, body: &[u8]) -> Vec<u8> {
+    let mut header = BatchHeader { attributes: header.attributes & !TRANSACTIONAL, ..*header };
+    header.crc = crc_of_parts(&header.to_bytes(), body);
+    [&header.to_bytes()[..], body].concat()
+}
+
 /// Computes the CRC-32C of an encoded batch, from the attributes to the end. `batch` must include the complete header.
 pub fn crc_of(batch: &[u8]) -> u32 {
     crc32c::crc32c(&batch[CRC_START..])

@@ -8,7 +8,7 @@
 //! - [`api`] lists the supported APIs and their versions.
 //! - [`frame`] is the broker's side of a connection, and [`request`] is the client's side.
 //! - [`batch::BatchHeader`], [`builder::BatchBuilder`] and [`records`] read and write record batches, and [`validate`]
-//!   checks produced batches.
+//!   checks produced batches. [`marker`] has the batches that end transactions.
 //! - [`types`] has the types for offsets, leader epochs, broker IDs, partition indexes and topic names.
 //! - [`error::ErrorCode`] lists Kafka's error codes.
 //! - [`peer`] is the framing of Chronik's internal node-to-node requests.
@@ -42,6 +42,7 @@ pub mod fault_injection;
 mod fields;
 pub mod frame;
 pub mod id;
+pub mod marker;
 pub mod messages;
 pub mod peer;
 pub mod records;

@@ -34,9 +34,9 @@ pub fn candidates(header: &BatchHeader, body: &[u8], mut visit: impl FnMut(Candi
 ///
 /// The offset range, producer ID, producer epoch and sequence numbers are preserved, even if no records remain.
 ///
-/// If tombstones are kept and the batch has no delete horizon yet, the horizon is set to `delete_horizon_ms`, the time
-/// after which they may be removed (KIP-534). The horizon replaces the base timestamp, and the timestamp deltas are
-/// adjusted so that record timestamps do not change.
+/// If tombstones or markers are kept and the batch has no delete horizon yet, the horizon is set to
+/// `delete_horizon_ms`, the time after which they may be removed (KIP-534). The horizon replaces the base timestamp,
+/// and the timestamp deltas are adjusted so that record timestamps do not change.
 ///
 /// # Errors
 ///
@@ -49,14 +49,14 @@ pub fn retain(
 ) -> Result<Option<Vec<u8>>, RecordsError> {
     let records = uncompressed(header, body)?;
     let mut kept = Vec::new();
-    let mut has_tombstones = false;
+    let mut needs_horizon = false;
     for_each_record(header, &records, |candidate, record| {
         if keep(candidate) {
-            has_tombstones |= candidate.is_tombstone;
+            needs_horizon |= candidate.is_tombstone || header.is_control();
             kept.push(record);
         }
     })?;
-    let sets_horizon = has_tombstones && !header.has_delete_horizon();
+    let sets_horizon = needs_horizon && !header.has_delete_horizon();
     if kept.len() as i64 == i64::from(header.records_count) && !sets_horizon {
         return Ok(None);
     }

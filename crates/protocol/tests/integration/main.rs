@@ -3,6 +3,7 @@
 mod frames;
 mod messages;
 mod records_codecs;
+mod records_markers;
 mod records_mutations;
 mod records_produce;
 mod records_retain;
