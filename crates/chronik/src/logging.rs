@@ -94,6 +94,7 @@ const LOGGERS: &[&str] = &[
     "chronik_storage.epoch_repair",
     "chronik_storage.recovery",
     "chronik_storage.shared",
+    "chronik_storage.transaction_log",
 ];
 
 /// The length in bytes at which a log event is truncated.

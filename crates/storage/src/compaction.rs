@@ -8,11 +8,15 @@
 //! `delete.retention.ms` after compaction first processes it, so that a consumer reading from the start of the log sees
 //! it (KIP-534). The caller also limits its removal with [`CompactionOptions::removal_offset`], because other replicas
 //! may still need it.
+//!
+//! Compaction stops at the last stable offset and removes aborted records. A transaction marker is removed under the
+//! same conditions as a tombstone, and only after its transaction's records.
 
 mod merge;
 mod offset_map;
 mod output;
 mod tombstones;
+mod transactions;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,12 +25,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use chronik_env::fs::{File, is_resource_exhausted};
-use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
+use chronik_protocol::batch::{BatchHeader, HEADER_LEN, without_transactional_flag};
 use chronik_protocol::records::{self, Candidate, RecordsError};
 use chronik_protocol::types::Offset;
 
 use self::offset_map::OffsetMap;
 use self::output::SegmentWriter;
+use self::transactions::{AbortedRanges, MarkerRules};
 use crate::error::ChangeError;
 use crate::index::Indexes;
 use crate::log::Log;
@@ -46,9 +51,10 @@ pub struct CompactionOptions {
     /// `max.compaction.lag.ms`: the age at which an uncompacted record triggers compaction regardless of the dirty
     /// ratio.
     pub max_compaction_lag_ms: i64,
-    /// `delete.retention.ms`: how long a tombstone is retained after it is first compacted.
+    /// `delete.retention.ms`: how long a tombstone or marker is retained after it is first compacted.
     pub delete_retention_ms: i64,
-    /// The offset from which expired tombstones are retained. Those at or above the first dirty offset always are.
+    /// The offset from which expired tombstones and markers are retained. Those at or above the first dirty offset
+    /// always are.
     pub removal_offset: Offset,
     /// Whether to look for expired tombstones even if the log has too few dirty records for a compaction.
     pub checks_tombstones: bool,
@@ -116,6 +122,8 @@ pub struct Compaction {
     /// The last offset of each known producer. A batch that ends at one of these offsets is retained even if it becomes
     /// empty, to preserve the producer's sequence number.
     producer_last_offsets: BTreeSet<Offset>,
+    /// The rules for removing markers, or `None` if the log has never had a transaction.
+    marker_rules: Option<MarkerRules>,
     segment_limit: u64,
     options: CompactionOptions,
     now_ms: i64,
@@ -128,13 +136,15 @@ pub struct CleanedSegment {
     pub(crate) file: Arc<dyn File>,
     pub(crate) size: u64,
     pub(crate) indexes: Indexes,
+    /// The offsets of the markers that the original segments have and this one lacks, in ascending order.
+    pub(crate) removed_markers: Vec<Offset>,
 }
 
 impl Log {
     /// Plans a compaction of a log that is already compacted below `first_dirty_offset`.
     ///
-    /// Only closed, durable segments below `high_watermark` are eligible. Returns `None` if no compaction is due at
-    /// `now_ms` or the log has known corruption.
+    /// Only closed, durable segments below the last stable offset for `high_watermark` are eligible. Returns `None` if
+    /// no compaction is due at `now_ms` or the log has known corruption.
     ///
     /// # Errors
     ///
@@ -150,15 +160,24 @@ impl Log {
         if self.failed {
             return Err(ChangeError::Failed);
         }
-        if !self.shared.corrupt_ranges.load().is_empty() || self.shared.is_uncleanable() {
+        if !self.shared.corrupt_ranges.load().is_empty()
+            || self.shared.is_uncleanable()
+            || self.has_unreliable_transactions()
+        {
             return Ok(None);
         }
+        let last_stable_offset = self.producers.stable_below(high_watermark);
+        let marker_rules = self.producers.uses_transactions().then(|| MarkerRules {
+            producers: self.producers.iter().map(|(producer_id, _)| producer_id).collect(),
+            oldest_snapshot: self.snapshots.first().copied().unwrap_or(Offset(0)),
+        });
         let mut compaction = Compaction {
             shared: self.shared.clone(),
             generation: self.shared.generation(),
-            segments: closed_below(&self.shared, high_watermark.min(self.durable_snapshot_offset())),
+            segments: closed_below(&self.shared, last_stable_offset.min(self.durable_snapshot_offset())),
             first_dirty_offset: Offset(0),
             producer_last_offsets: self.producers.last_offsets().collect(),
+            marker_rules,
             segment_limit: self.options.segment_limit(),
             options,
             now_ms,
@@ -199,7 +218,7 @@ impl Log {
 
     /// Returns the offset of the latest producer snapshot on disk, or 0 if there is none. Recovery treats the log below
     /// this offset as durable, so it will not mistake a compaction gap there for a torn tail.
-    fn durable_snapshot_offset(&self) -> Offset {
+    pub(crate) fn durable_snapshot_offset(&self) -> Offset {
         let dir = &self.shared.dir;
         let written = |offset: &&Offset| !self.unsynced.is_pending(&dir.join(names::snapshot(**offset)));
         self.snapshots.iter().rev().find(written).copied().unwrap_or(Offset(0))
@@ -279,15 +298,17 @@ impl Compaction {
     ) -> Result<CompactionResult, CompactionError> {
         let mut offset_map = OffsetMap::new(&self.options);
         let expired = self.map_expired_tombstones(&mut offset_map, should_continue)?;
-        let end = self.map_dirty_records(&mut offset_map, should_continue)?;
+        let aborted = self.aborted_ranges();
+        let end = self.map_dirty_records(&mut offset_map, &aborted, should_continue)?;
         let next_expiry_ms = expired.next_expiry_ms;
         let mut compacted =
             CompactionResult { first_dirty_offset: end, bytes_before: 0, bytes_after: 0, next_expiry_ms };
-        if end == self.first_dirty_offset && expired.end == 0 {
+        if end == self.first_dirty_offset && expired.end == 0 && expired.markers.is_empty() {
             return Ok(compacted);
         }
         let count = self.segments.partition_point(|(segment, _)| segment.base_offset < end);
-        let state = CompactionState { offset_map, end, removal_end: expired.end };
+        let state =
+            CompactionState { offset_map, end, removal_end: expired.end, aborted, removed_markers: expired.markers };
         for group in self.group_by_size(&self.segments[..count]) {
             let before = total_bytes(group);
             let after = self.compact_group(group, &state, should_continue, &mut replace)?;
@@ -341,6 +362,7 @@ impl Compaction {
     fn map_dirty_records(
         &self,
         offset_map: &mut OffsetMap,
+        aborted: &AbortedRanges,
         should_continue: &dyn Fn() -> bool,
     ) -> Result<Offset, CompactionError> {
         let mut end = self.first_dirty_offset;
@@ -353,7 +375,7 @@ impl Compaction {
                 if !offset_map.has_capacity(header.records_count) && end > self.first_dirty_offset {
                     return Ok(ControlFlow::Break(()));
                 }
-                if !belongs_to_transaction(header) {
+                if !header.is_control() && !aborted.contains(header) {
                     records::candidates(header, &batch[HEADER_LEN..], |record| offset_map.insert(record))?;
                 }
                 end = header.next_offset();
@@ -395,10 +417,10 @@ impl Compaction {
     ) -> Result<Option<CleanedSegment>, CompactionError> {
         let base_offset = group[0].0.base_offset;
         let mut output = SegmentWriter::create(&self.shared, base_offset)?;
-        let mut changed = group.len() > 1;
+        let (mut changed, mut removed_markers) = (group.len() > 1, Vec::new());
         for (segment, upper) in group {
             _ = self.each_batch(segment, *upper, should_continue, |header, batch| {
-                let is_compactable = header.last_offset() < state.end && !belongs_to_transaction(header);
+                let is_compactable = header.last_offset() < state.end;
                 let kept = if is_compactable { self.compact(header, batch, state)? } else { BatchRetention::Whole };
                 changed |= !matches!(kept, BatchRetention::Whole);
                 match kept {
@@ -407,7 +429,9 @@ impl Compaction {
                         let header = BatchHeader::parse(&part).ok_or(io::Error::from(io::ErrorKind::InvalidData))?;
                         output.push(&header, &part)?;
                     }
-                    BatchRetention::Nothing => {}
+                    BatchRetention::Nothing => {
+                        removed_markers.extend(header.is_control().then_some(header.base_offset))
+                    }
                 }
                 Ok(ControlFlow::Continue(()))
             })?;
@@ -422,6 +446,7 @@ impl Compaction {
             file,
             size,
             indexes,
+            removed_markers,
         }))
     }
 
@@ -431,25 +456,41 @@ impl Compaction {
         batch: &[u8],
         state: &CompactionState,
     ) -> Result<BatchRetention, RecordsError> {
+        let (body, horizon_ms) = (&batch[HEADER_LEN..], self.now_ms.saturating_add(self.options.delete_retention_ms));
+        if header.is_control() {
+            if state.removed_markers.contains(&header.base_offset) {
+                return Ok(BatchRetention::Nothing);
+            }
+            return Ok(records::retain(header, body, horizon_ms, |_| true)?
+                .map_or(BatchRetention::Whole, BatchRetention::Part));
+        }
+        let is_aborted = state.aborted.contains(header);
         let expired = header.delete_horizon_ms().is_some_and(|horizon_ms| horizon_ms <= self.now_ms);
         let expired = expired && header.last_offset() < state.removal_end;
         let mut kept = 0;
         let keep = |record: Candidate<'_>| {
             // Records without a key are always removed.
             let retain = record.key.is_some_and(|key| state.offset_map.is_latest(key, record.offset));
-            let retain = retain && !(record.is_tombstone && expired);
+            let retain = retain && !is_aborted && !(record.is_tombstone && expired);
             kept += usize::from(retain);
             retain
         };
-        let horizon_ms = self.now_ms.saturating_add(self.options.delete_retention_ms);
-        let part = records::retain(header, &batch[HEADER_LEN..], horizon_ms, keep)?;
-        // As in Kafka, the last batch is retained even if it is empty, so that consumers can advance to the end of the
-        // compacted range.
-        let is_last = self.segments.last().is_some_and(|(_, upper)| header.next_offset() == *upper);
-        if kept == 0 && !is_last && !self.producer_last_offsets.contains(&header.last_offset()) {
+        let part = records::retain(header, body, horizon_ms, keep)?;
+        if kept == 0 && !self.is_last_batch(header) && !self.producer_last_offsets.contains(&header.last_offset()) {
             return Ok(BatchRetention::Nothing);
         }
+        if header.is_transactional() {
+            let retained = part.as_deref().unwrap_or(batch);
+            let header = BatchHeader::parse(retained).unwrap_or(*header);
+            return Ok(BatchRetention::Part(without_transactional_flag(&header, &retained[HEADER_LEN..])));
+        }
         Ok(part.map_or(BatchRetention::Whole, BatchRetention::Part))
+    }
+
+    /// Returns whether a batch is the last one that this compaction covers. As in Kafka, it is retained even if it is
+    /// empty, so that consumers can advance to the end of the compacted range.
+    fn is_last_batch(&self, header: &BatchHeader) -> bool {
+        self.segments.last().is_some_and(|(_, upper)| header.next_offset() == *upper)
     }
 
     /// Returns whether the log was truncated or reset after the compaction was planned. If so, the offset map may refer
@@ -511,12 +552,6 @@ impl Compaction {
     }
 }
 
-/// Returns whether a batch is transactional or a control batch. Such batches are retained unchanged, because compacting
-/// them requires the transaction's outcome.
-fn belongs_to_transaction(header: &BatchHeader) -> bool {
-    header.is_transactional() || header.is_control()
-}
-
 pub(crate) fn cleaned_path(shared: &Shared, base_offset: Offset) -> PathBuf {
     shared.dir.join(names::log(base_offset) + names::CLEANED)
 }
@@ -544,4 +579,7 @@ struct CompactionState {
     end: Offset,
     /// The offset below which expired tombstones are removed.
     removal_end: Offset,
+    aborted: AbortedRanges,
+    /// The offsets of the markers to remove.
+    removed_markers: BTreeSet<Offset>,
 }

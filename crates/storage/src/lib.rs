@@ -1,9 +1,9 @@
 //! Partition logs on disk, in Apache Kafka's file layout.
 //!
-//! This crate owns segments, sparse indexes, producer state, leader epochs, recovery, retention, compaction, corruption
-//! repair and the checkpoint files of a data directory. It knows nothing about requests, replication decisions or the
-//! network. It reads no clock and starts no threads: the caller passes in the time and runs the flushes, and all I/O
-//! goes through [`chronik_env::fs`].
+//! This crate owns segments, sparse indexes, producer and transaction state, leader epochs, recovery, retention,
+//! compaction, corruption repair and the checkpoint files of a data directory. It knows nothing about requests,
+//! replication decisions or the network. It reads no clock and starts no threads: the caller passes in the time and
+//! runs the flushes, and all I/O goes through [`chronik_env::fs`].
 //!
 //! The main types are:
 //!
@@ -59,6 +59,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod aborted;
 pub mod checkpoint;
 pub mod checksummed;
 pub mod compaction;
@@ -91,10 +92,13 @@ mod summary;
 mod sync;
 mod timestamps;
 mod torn_tail;
+mod transaction_log;
+mod transactions;
 mod truncate;
 pub mod unclean;
 mod walk;
 
+pub use aborted::{AbortedError, AbortedTransaction, AbortedVersion};
 pub use corruption::{CorruptRange, FILE_NAME as CORRUPT_RANGES_FILE};
 pub use error::{AppendError, ChangeError, OpenError, ReadError};
 pub use files::{DEFAULT_INDEX_BYTES, DEFAULT_OPEN_FILES, FileCache};

@@ -33,6 +33,8 @@ pub(crate) struct Listing {
     pub offset_indexes: Vec<Offset>,
     /// The base offsets that have a `.timeindex` file.
     pub time_indexes: Vec<Offset>,
+    /// The base offsets that have a `.txnindex` file, in ascending order.
+    pub transaction_indexes: Vec<Offset>,
     /// The base offsets that have an index file but no `.log` file. These segments were lost, because a normal deletion
     /// removes the indexes first.
     ///
@@ -72,6 +74,8 @@ impl Listing {
                 listing.offset_indexes.push(base_offset);
             } else if let Some(base_offset) = offset(".timeindex") {
                 listing.time_indexes.push(base_offset);
+            } else if let Some(base_offset) = offset(".txnindex") {
+                listing.transaction_indexes.push(base_offset);
             } else if entry.name == corruption::FILE_NAME {
                 listing.has_corrupt_ranges = true;
             } else if let Some(base_offset) = offset(".log.swap") {
@@ -99,6 +103,8 @@ impl Listing {
         };
         orphans(&mut listing.offset_indexes, names::offset_index, &mut leftovers);
         orphans(&mut listing.time_indexes, names::time_index, &mut leftovers);
+        orphans(&mut listing.transaction_indexes, names::transaction_index, &mut leftovers);
+        listing.transaction_indexes.sort_unstable();
         listing.lost.sort_unstable();
         listing.lost.dedup();
         for name in leftovers {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use chronik_env::block::BlockPool;
 use chronik_env::fs::{Disk, OpenMode, is_resource_exhausted};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
+use chronik_protocol::marker::Marker;
 use chronik_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 use crate::corruption::CorruptRange;
@@ -119,7 +120,7 @@ impl Log {
         shared.corrupt_ranges.store(Arc::new(opened.corrupt_ranges));
         shared.set_log_start(opened.log_start);
         shared.set_end(opened.end);
-        let log = Log {
+        let mut log = Log {
             shared: Arc::new(shared),
             options,
             topic_id,
@@ -139,6 +140,9 @@ impl Log {
             unsynced: PendingWrites::default(),
         };
         log.publish_epochs();
+        log.load_transactions(opened.aborts)
+            .and_then(|()| log.try_sync_now())
+            .map_err(OpenError::io(&log.shared.dir))?;
         log.assert_invariants();
         Ok((log, recovery))
     }
@@ -260,7 +264,7 @@ impl Log {
                 self.shared.files.close_files_after(error);
             }
         })?;
-        self.on_append(header, now_ms);
+        self.on_append(header, body, now_ms);
         self.assert_invariants();
         Ok(())
     }
@@ -317,10 +321,12 @@ impl Log {
         Ok(())
     }
 
-    fn on_append(&mut self, header: &BatchHeader, now_ms: i64) {
+    fn on_append(&mut self, header: &BatchHeader, body: &[u8], now_ms: i64) {
         self.changed = true;
         self.idle = false;
-        self.producers.update(header, now_ms);
+        if let Some(aborted) = self.producers.update(header, Marker::parse(header, body), now_ms) {
+            self.add_aborted(aborted);
+        }
         if self.epochs.assign(header.partition_leader_epoch, header.base_offset) {
             self.publish_epochs();
             self.has_new_epoch = true;
@@ -577,14 +583,17 @@ impl Log {
     /// Expires idle producers. If the log is flushed and has had no append since the previous call, also allows the
     /// active segment's indexes to be dropped from memory. Call this periodically.
     ///
+    /// Also rebuilds an unreliable transaction state if its corrupt ranges have been deleted.
+    ///
     /// # Errors
     ///
-    /// Returns [`ChangeError::Failed`] if the log has failed, or [`ChangeError::Io`] if the `index-summaries` file
-    /// cannot be read.
+    /// Returns [`ChangeError::Failed`] if the log has failed, or [`ChangeError::Io`] if a segment or the
+    /// `index-summaries` file cannot be read.
     pub fn trim_memory(&mut self, now_ms: i64) -> Result<(), ChangeError> {
         if self.failed {
             return Err(ChangeError::Failed);
         }
+        self.refresh_transactions()?;
         self.producers.expire(now_ms);
         if std::mem::replace(&mut self.idle, true) && self.unsynced.is_empty() {
             self.release_indexes()?;
@@ -653,9 +662,11 @@ impl Log {
         // The leader epoch checkpoint is written first, because recovery does not scan the batches below a producer
         // snapshot and so cannot rebuild their epochs.
         self.checkpoint_epochs();
+        self.write_transaction_indexes();
         let offset = self.shared.end();
         let path = self.shared.dir.join(names::snapshot(offset));
-        self.unsynced.schedule_write(path, producer_snapshot::encode(&self.producers));
+        let aborted_checksum = self.shared.read_aborted(|list| list.checksum_below(offset));
+        self.unsynced.schedule_write(path, producer_snapshot::encode(&self.producers, aborted_checksum));
         self.register_snapshot(offset);
     }
 

@@ -27,10 +27,13 @@ pub(crate) fn time_index(base_offset: Offset) -> String {
     format!("{base_offset:020}.timeindex")
 }
 
-/// Returns the names of a segment's offset index and time index files. [`crate::summary`] stores their lengths and
-/// checksums.
-pub(crate) fn indexes(base_offset: Offset) -> [String; 2] {
-    [offset_index(base_offset), time_index(base_offset)]
+pub(crate) fn transaction_index(base_offset: Offset) -> String {
+    format!("{base_offset:020}.txnindex")
+}
+
+/// Returns the names of all index files that a segment can have.
+pub(crate) fn indexes(base_offset: Offset) -> [String; 3] {
+    [offset_index(base_offset), time_index(base_offset), transaction_index(base_offset)]
 }
 
 pub(crate) fn snapshot(offset: Offset) -> String {

@@ -5,7 +5,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use chronik_protocol::batch::BatchHeader;
+use chronik_protocol::marker::Marker;
 use chronik_protocol::types::Offset;
+
+use crate::aborted::AbortedTransaction;
+use crate::transactions::Transactions;
 
 /// The number of batches cached per producer for duplicate detection, which matches a producer's maximum number of
 /// in-flight requests.
@@ -48,6 +52,15 @@ pub enum SequenceError {
         epoch: i16,
         /// The producer's latest known epoch.
         latest: i16,
+    },
+    /// The batch is not transactional, but its producer has an open transaction. Maps to Kafka's `INVALID_TXN_STATE`
+    /// (48).
+    #[error("producer {producer_id} sent a non-transactional batch during its transaction at offset {first_offset}")]
+    OpenTransaction {
+        /// The producer ID.
+        producer_id: i64,
+        /// The first offset of the open transaction.
+        first_offset: Offset,
     },
 }
 
@@ -98,7 +111,8 @@ pub struct ProducerState {
     pub batches: VecDeque<SequencedBatch>,
     /// The maximum timestamp of the latest batch, in milliseconds.
     pub last_timestamp: i64,
-    /// The transaction coordinator's epoch, or -1 if there is none.
+    /// The coordinator epoch field of the producer's last marker, which holds the transaction sequence number, or -1
+    /// if there is no marker.
     pub coordinator_epoch: i32,
     /// The first offset of the open transaction, or -1 if there is none.
     pub current_txn_first_offset: Offset,
@@ -112,13 +126,14 @@ pub struct ProducerState {
 pub struct ProducerStates {
     pub(crate) states: BTreeMap<i64, ProducerState>,
     pub(crate) expiration_ms: i64,
+    pub(crate) transactions: Option<Box<Transactions>>,
 }
 
 impl ProducerStates {
     /// Creates an empty state in which producers expire after being idle for `expiration_ms` milliseconds. A value of 0
     /// or less disables expiration.
     pub fn new(expiration_ms: i64) -> Self {
-        ProducerStates { states: BTreeMap::new(), expiration_ms }
+        ProducerStates { states: BTreeMap::new(), expiration_ms, transactions: None }
     }
 
     /// Returns the number of tracked producers.
@@ -153,10 +168,40 @@ impl ProducerStates {
     ///
     /// # Errors
     ///
-    /// Returns [`SequenceError`] if the producer epoch is stale or the sequence number is out of order.
+    /// Returns [`SequenceError`] if the producer epoch is stale, the sequence number is out of order, or the batch is
+    /// not transactional although its producer has an open transaction.
     pub fn check(&self, header: &BatchHeader, now_ms: i64) -> Result<SequenceCheck, SequenceError> {
-        let active = self.states.get(&header.producer_id).filter(|state| !self.is_expired(state, now_ms));
-        let Some(state) = active.filter(|_| header.has_producer_id()) else { return Ok(SequenceCheck::New) };
+        let Some(state) = self.active(header, now_ms) else { return Ok(SequenceCheck::New) };
+        let first_offset = state.current_txn_first_offset;
+        match Self::check_sequence(state, header)? {
+            SequenceCheck::New if first_offset >= 0 && !header.is_transactional() => {
+                Err(SequenceError::OpenTransaction { producer_id: header.producer_id, first_offset })
+            }
+            checked => Ok(checked),
+        }
+    }
+
+    /// Validates a transactional batch of a producer that uses transaction version 2 (KIP-890). Unlike in
+    /// [`ProducerStates::check`], an unknown producer must start at sequence 0, because each transaction has a new
+    /// epoch.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SequenceError`] if the producer epoch is stale or the sequence number is out of order.
+    pub fn check_version_2(&self, header: &BatchHeader, now_ms: i64) -> Result<SequenceCheck, SequenceError> {
+        let found = header.base_sequence;
+        if found != 0 && self.active(header, now_ms).is_none() {
+            return Err(SequenceError::OutOfOrder { producer_id: header.producer_id, expected: 0, found });
+        }
+        self.check(header, now_ms)
+    }
+
+    /// Returns the state of a batch's producer, unless it is unknown or has expired.
+    fn active(&self, header: &BatchHeader, now_ms: i64) -> Option<&ProducerState> {
+        self.states.get(&header.producer_id).filter(|state| !self.is_expired(state, now_ms))
+    }
+
+    fn check_sequence(state: &ProducerState, header: &BatchHeader) -> Result<SequenceCheck, SequenceError> {
         let producer_id = header.producer_id;
         if header.producer_epoch < state.epoch {
             return Err(SequenceError::StaleEpoch { producer_id, epoch: header.producer_epoch, latest: state.epoch });
@@ -182,10 +227,33 @@ impl ProducerStates {
         }
     }
 
-    /// Updates the producer state with a batch that is in the log, without validating it.
-    pub(crate) fn update(&mut self, header: &BatchHeader, last_seen_ms: i64) {
+    /// Updates the producer state with a batch that is in the log, without validating it. `marker` is the batch's
+    /// contents if it is a marker. Returns the transaction that the batch aborts, if any.
+    pub(crate) fn update(
+        &mut self,
+        header: &BatchHeader,
+        marker: Option<Marker>,
+        last_seen_ms: i64,
+    ) -> Option<AbortedTransaction> {
+        let state = self.update_sequence(header, last_seen_ms)?;
+        if let Some(marker) = marker {
+            state.coordinator_epoch = marker.coordinator_epoch;
+            let first_offset = std::mem::replace(&mut state.current_txn_first_offset, Offset::UNKNOWN);
+            let transactions = self.use_transactions();
+            return (first_offset >= 0).then(|| transactions.end(first_offset, marker, header.base_offset))?;
+        }
+        if header.is_transactional() && !header.is_control() && state.current_txn_first_offset < 0 {
+            state.current_txn_first_offset = header.base_offset;
+            self.use_transactions().open.insert(header.base_offset);
+        }
+        None
+    }
+
+    /// Updates the epoch and the cached batches of a batch's producer. Returns its state, or `None` if the batch has no
+    /// producer ID.
+    fn update_sequence(&mut self, header: &BatchHeader, last_seen_ms: i64) -> Option<&mut ProducerState> {
         if !header.has_producer_id() {
-            return;
+            return None;
         }
         let state = self.states.entry(header.producer_id).or_insert_with(|| ProducerState {
             epoch: header.producer_epoch,
@@ -195,34 +263,40 @@ impl ProducerStates {
             current_txn_first_offset: Offset::UNKNOWN,
             last_seen_ms,
         });
-        if state.epoch != header.producer_epoch {
+        // A marker with an old epoch must not lift the fence against that epoch.
+        if header.producer_epoch > state.epoch || (header.producer_epoch < state.epoch && !header.is_control()) {
             state.epoch = header.producer_epoch;
             state.batches.clear();
         }
         state.last_timestamp = header.max_timestamp;
         state.last_seen_ms = last_seen_ms;
-        if header.is_control() {
-            state.current_txn_first_offset = Offset::UNKNOWN;
-            return;
+        if !header.is_control() {
+            state.push(SequencedBatch::of(header));
         }
-        state.push(SequencedBatch::of(header));
+        Some(state)
     }
 
     /// Updates the producer state with a batch that was fetched again from another replica to replace corrupt data.
     /// Returns whether the state changed, which it does if the batch is one of its producer's most recent ones.
+    ///
+    /// The transaction state does not change, because it depends on the batches that follow.
     pub(crate) fn restore(&mut self, header: &BatchHeader, last_seen_ms: i64) -> bool {
+        // A marker can have raised the epoch, which leaves the producer without a later batch.
+        let is_fenced = |state: &ProducerState| state.batches.is_empty() && header.producer_epoch < state.epoch;
+        if header.is_control() || self.get(header.producer_id).is_some_and(is_fenced) {
+            return false;
+        }
         let has_later_batch = |state: &&mut ProducerState| {
             state.batches.back().is_some_and(|last| last.last_offset >= header.base_offset)
         };
         let Some(state) = self.states.get_mut(&header.producer_id).filter(has_later_batch) else {
-            self.update(header, last_seen_ms);
-            return header.has_producer_id();
+            return self.update_sequence(header, last_seen_ms).is_some();
         };
         let Err(at) = state.batches.binary_search_by_key(&header.last_offset(), |batch| batch.last_offset) else {
             return false;
         };
         let is_full = state.batches.len() == BATCHES_TO_RETAIN;
-        if state.epoch != header.producer_epoch || header.is_control() || (is_full && at == 0) {
+        if state.epoch != header.producer_epoch || (is_full && at == 0) {
             return false;
         }
         state.batches.insert(at, SequencedBatch::of(header));

@@ -31,6 +31,7 @@ use crate::segment::Segment;
 use crate::shared::Shared;
 use crate::sync::remove_if_exists;
 use crate::torn_tail;
+use crate::transaction_log::RecoveredAborts;
 use crate::walk::Walk;
 
 /// A report of the problems found and the changes made while opening a log.
@@ -62,6 +63,7 @@ pub(crate) struct RecoveredLog {
     pub log_start: Offset,
     pub end: Offset,
     pub producers: ProducerStates,
+    pub aborts: RecoveredAborts,
     pub epochs: EpochCache,
     /// Whether `epochs` does not depend on a checkpoint file without a checksum.
     pub are_epochs_verified: bool,
@@ -87,6 +89,7 @@ pub(crate) struct Recoverer<'a> {
     pub are_epochs_verified: bool,
     /// If set, a batch is invalid if its leader epoch is above this value or below that of an earlier batch.
     pub epoch_limit: Option<LeaderEpoch>,
+    pub aborts: RecoveredAborts,
     pub report: RecoveryReport,
 }
 
@@ -130,6 +133,7 @@ pub(crate) fn recover(
         durable_offset: Offset(0),
         are_epochs_verified: true,
         epoch_limit: None,
+        aborts: RecoveredAborts::default(),
         report: RecoveryReport::default(),
     };
     let opened = recoverer.run()?;
@@ -193,6 +197,7 @@ fn empty_log(
         log_start: end,
         end,
         producers: ProducerStates::new(options.producer_id_expiration_ms),
+        aborts: RecoveredAborts::default(),
         epochs: EpochCache::default(),
         are_epochs_verified: true,
         corrupt_ranges: Vec::new(),
@@ -272,6 +277,7 @@ impl Recoverer<'_> {
         self.corrupt_ranges.append(&mut walk.corrupt_ranges);
         self.corrupt_ranges.sort_unstable();
         self.clip_corrupt_ranges(walk.end);
+        walk.producers.skip_ranges(&self.corrupt_ranges, self.aborts.snapshot_offset, walk.end);
         self.report.corrupt_ranges = self.corrupt_ranges.clone();
         if recorded.as_ref() != Some(&self.corrupt_ranges) {
             let dir = &self.shared.dir;
@@ -398,12 +404,16 @@ impl Recoverer<'_> {
         for (segment, indexes) in segments[walk.first..].iter().zip(walk.indexes.drain(..)) {
             segment.cache_indexes(self.shared, Arc::new(indexes), segment.size());
         }
+        let mut files = std::mem::take(&mut self.listing.transaction_indexes);
+        // The truncation of a torn tail may have deleted the last segments.
+        files.retain(|base_offset| segments.last().is_some_and(|last| *base_offset <= last.base_offset));
         RecoveredLog {
             segments,
             appendable: walk.appendable,
             log_start,
             end: walk.end,
             producers: walk.producers,
+            aborts: RecoveredAborts { files, replayed: walk.aborted, ..std::mem::take(&mut self.aborts) },
             epochs: walk.epochs,
             are_epochs_verified: self.are_epochs_verified,
             corrupt_ranges: std::mem::take(&mut self.corrupt_ranges),
@@ -432,10 +442,11 @@ impl Recoverer<'_> {
         for &offset in self.listing.snapshots.iter().rev().filter(|offset| **offset >= first) {
             let path = self.shared.dir.join(names::snapshot(offset));
             let bytes = read_file(self.disk(), &path, Listing::MAX_SNAPSHOT_BYTES).map_err(OpenError::io(&path))?;
-            if let Some(producers) =
+            if let Some(snapshot) =
                 bytes.and_then(|bytes| producer_snapshot::decode(&bytes, self.options.producer_id_expiration_ms))
             {
-                return Ok(Some((offset, producers)));
+                (self.aborts.snapshot_offset, self.aborts.checksum) = (offset, snapshot.aborted_checksum);
+                return Ok(Some((offset, snapshot.producers)));
             }
         }
         Ok(None)

@@ -78,6 +78,7 @@ impl Log {
         if !fits || rest.from_offset > rest.to_offset {
             return Ok(false);
         }
+        self.expect_repaired(&headers).inspect_err(|error| self.failed |= !is_resource_exhausted(error))?;
         if range.is_missing() {
             segment.make_indexes_writable(&self.shared)?;
         }
@@ -96,6 +97,7 @@ impl Log {
             })
             .inspect_err(|error| self.failed |= !is_resource_exhausted(error))?;
         self.apply_repaired(&headers, now_ms);
+        self.refresh_transactions()?;
         Ok(true)
     }
 

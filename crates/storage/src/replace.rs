@@ -57,11 +57,18 @@ impl Log {
         // The steps that can fail at the open file limit run before any file changes.
         self.shared.with_summaries(|_| ())?;
         let dir = self.shared.files.disk().open_dir(&self.shared.dir)?;
+        // An earlier compaction has removed the records of these transactions. They leave the list before their markers
+        // leave the log, because a consumer would otherwise skip the producer's later transactions too.
+        if self.shared.remove_aborted(|marker| new.removed_markers.binary_search(&marker).is_ok()) {
+            self.snapshot_producers();
+        }
+        new.replaced.iter().for_each(|old| self.shared.outdate_transaction_index(old.base_offset));
         match self.commit(&new.replaced, &*dir) {
             // The compacted segment was not swapped in, so the old segments remain in use. Their indexes are rebuilt on
             // demand.
             Err(error) if is_resource_exhausted(&error) => {
                 self.delete_cleaned_file(&new);
+                self.write_transaction_indexes();
                 self.write_summaries()?;
                 return Err(error.into());
             }
@@ -110,6 +117,7 @@ impl Log {
             shared.corrupt_ranges.rcu(|ranges| ranges.iter().filter(kept).copied().collect::<Vec<_>>());
         }
         shared.with_summaries(|all| new.replaced.iter().for_each(|old| _ = all.remove(&old.base_offset)))?;
+        self.write_transaction_indexes();
         self.write_sealed(base_offset, new.size, &new.indexes)?;
         segment.cache_indexes(&shared, Arc::new(new.indexes), new.size);
         Ok(())

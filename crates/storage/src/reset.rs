@@ -61,6 +61,8 @@ impl Log {
         self.epochs = EpochCache::default();
         self.publish_epochs();
         self.producers = ProducerStates::new(self.options.producer_id_expiration_ms);
+        self.shared.remove_aborted(|_| true);
+        self.publish_unread();
         self.snapshots.clear();
         Ok(())
     }

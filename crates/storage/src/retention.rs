@@ -199,11 +199,20 @@ impl Log {
         let segments = self.shared.segments.load_full();
         let (removed, kept) = segments.split_at(count);
         let first_kept = kept.first().map_or(self.shared.end(), |segment| segment.base_offset);
+        // The deleted segments may have a producer's last marker, whose sequence number must survive a crash.
+        if self.producers.uses_transactions() && self.durable_snapshot_offset() < first_kept {
+            self.snapshot_producers();
+            self.try_sync_now()?;
+        }
         self.advance_log_start(first_kept);
         self.shared.segments.store(Arc::new(kept.to_vec()));
         self.shared
             .corrupt_ranges
             .rcu(|ranges| ranges.iter().filter(|range| range.segment >= first_kept).copied().collect::<Vec<_>>());
+        if self.shared.remove_aborted(|marker| marker < first_kept) {
+            // The latest snapshot has the checksum of the former list.
+            self.snapshot_producers();
+        }
         self.remove_indexes(removed, dir)?;
         for segment in removed {
             self.remove_log(segment, dir)?;
@@ -229,7 +238,6 @@ impl Log {
             let indexes = names::indexes(segment.base_offset).map(|name| dir.join(name));
             self.unsynced.cancel(&indexes, &self.shared);
             indexes.iter().try_for_each(|index| remove_if_exists(disk, index))?;
-            remove_if_exists(disk, &dir.join(format!("{:020}.txnindex", segment.base_offset)))?;
         }
         dir_handle.sync()
     }

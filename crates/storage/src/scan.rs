@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use chronik_env::fs::{File, is_unreadable, read_exact_at};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN, crc_of};
+use chronik_protocol::marker::Marker;
 use chronik_protocol::types::{LeaderEpoch, Offset};
 
 use crate::corruption::CorruptRange;
@@ -43,6 +44,8 @@ pub(crate) struct Scan {
     upper: Offset,
     /// The offset from which batch CRCs are verified.
     verify_from: Offset,
+    /// Whether the CRCs of transactional batches and markers are verified at all offsets.
+    verifies_transactions: bool,
     corrupt_ranges: Vec<CorruptRange>,
     position: u64,
     /// The minimum base offset of the next batch. All batches scanned so far end below it.
@@ -80,6 +83,7 @@ impl Scan {
             base_offset,
             upper,
             verify_from,
+            verifies_transactions: false,
             corrupt_ranges,
             position: 0,
             expected: base_offset,
@@ -120,6 +124,12 @@ impl Scan {
     /// Verifies CRCs only for batches that end at or after `offset`.
     pub fn set_verify_from(&mut self, offset: Offset) {
         self.verify_from = offset;
+    }
+
+    /// Verifies the CRC of every transactional batch and marker, because a corrupt one can change the outcome of other
+    /// batches.
+    pub fn verify_transactions(&mut self) {
+        self.verifies_transactions = true;
     }
 
     /// Enables the check that leader epochs never decrease, starting from `epoch`.
@@ -188,6 +198,14 @@ impl Scan {
     /// Returns the bytes of a batch that `next` has just reported.
     pub fn batch(&mut self, position: u64, size: u64) -> io::Result<&[u8]> {
         self.window.get(position, size as usize, VERIFY_CHUNK)?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+    }
+
+    /// Returns the contents of a batch that `next` has just reported if it is a marker.
+    pub fn marker(&mut self, header: &BatchHeader, position: u64, size: u64) -> io::Result<Option<Marker>> {
+        if !header.is_control() {
+            return Ok(None);
+        }
+        Ok(Marker::parse(header, &self.batch(position, size)?[HEADER_LEN..]))
     }
 
     /// Returns whether the batch with `header` has a corrupt base offset, which its CRC cannot reveal.
@@ -268,7 +286,10 @@ impl Scan {
         }
         // A maximum timestamp that corruption has lowered would make retention delete the segment too early.
         let is_unusual = has_gap(&header, expected) || header.max_timestamp < header.base_timestamp;
-        if header.last_offset() >= self.verify_from || is_unusual {
+        if header.last_offset() >= self.verify_from
+            || is_unusual
+            || (self.verifies_transactions && header.is_transactional())
+        {
             self.resync_budget =
                 self.resync_budget.saturating_sub(if self.verify_from == Offset::MIN { size as u64 } else { 0 });
             match self.window.get(position, size, VERIFY_CHUNK)? {

@@ -2,14 +2,15 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use chronik_env::fs::read_file;
 use chronik_protocol::types::Offset;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use crate::aborted::AbortedList;
 use crate::corruption::CorruptRange;
 use crate::epochs::EpochCache;
 use crate::files::FileCache;
@@ -27,6 +28,8 @@ pub(crate) struct Shared {
     pub segments: ArcSwap<Vec<Arc<Segment>>>,
     /// The known corrupt ranges, sorted and disjoint.
     pub corrupt_ranges: ArcSwap<Vec<CorruptRange>>,
+    /// The aborted transactions, which are allocated when the log first needs them.
+    pub aborted: OnceLock<Box<RwLock<AbortedList>>>,
     /// A copy of the writer's leader epoch cache, which may lag by one batch.
     pub epochs: ArcSwap<EpochCache>,
     /// Whether the leader epoch cache is free of corruption. It is `false` if the cache was read from a checkpoint file
@@ -64,6 +67,7 @@ impl Shared {
             dir,
             segments: ArcSwap::default(),
             corrupt_ranges: ArcSwap::default(),
+            aborted: OnceLock::new(),
             epochs: ArcSwap::default(),
             are_epochs_verified: false,
             truncation_lock: Mutex::new(()),

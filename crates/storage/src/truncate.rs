@@ -23,6 +23,7 @@ use crate::scan::{Scan, ScanItem};
 use crate::segment::Segment;
 use crate::summary;
 use crate::sync::remove_if_exists;
+use crate::transactions::UnreadRange;
 
 /// The point at which a log is truncated, immediately after the last retained batch.
 struct TruncationPoint {
@@ -90,6 +91,7 @@ impl Log {
     }
 
     fn truncate(&mut self, offset: Offset) -> io::Result<()> {
+        self.write_transaction_indexes();
         // Flushing first ensures that no earlier flush job writes an outdated index, snapshot or checkpoint file after
         // the truncation.
         self.sync_now()?;
@@ -111,7 +113,9 @@ impl Log {
         summary::remove(disk, &shared.dir, segments[point.segment..].iter().map(|segment| segment.base_offset))?;
         // A producer snapshot at the new log end offset tells recovery that the log is durable up to there. Without it,
         // recovery would mistake an offset gap between segments for a torn tail.
-        replace_file(disk, &shared.dir.join(names::snapshot(point.end)), &producer_snapshot::encode(&producers))?;
+        let aborted_checksum = shared.read_aborted(|list| list.checksum_below(point.end));
+        let snapshot = producer_snapshot::encode(&producers, aborted_checksum);
+        replace_file(disk, &shared.dir.join(names::snapshot(point.end)), &snapshot)?;
         replace_file(disk, &shared.dir.join(epochs::FILE_NAME), &epochs.encode(self.topic_id))?;
         self.truncate_files(&point, last, &*file, &*dir).map_err(io::Error::other)?;
         (self.producers, self.epochs) = (producers, epochs);
@@ -119,7 +123,11 @@ impl Log {
         (self.appendable, self.first_timestamp, self.changed) = (true, None, true);
         self.synced_offset = point.end;
         self.assert_invariants();
-        Ok(())
+        if shared.remove_aborted(|marker| marker >= point.end) {
+            shared.outdate_transaction_index(last.base_offset);
+        }
+        // If the open file limit prevents the rebuild, `trim_memory` repeats it.
+        self.refresh_transactions().or_else(|error| if is_resource_exhausted(&error) { Ok(()) } else { Err(error) })
     }
 
     fn truncation_point(&self, offset: Offset) -> io::Result<TruncationPoint> {
@@ -238,7 +246,7 @@ impl Log {
             let path = self.shared.dir.join(names::snapshot(offset));
             let bytes = read_file(disk, &path, Listing::MAX_SNAPSHOT_BYTES)?;
             if let Some(read) = bytes.and_then(|bytes| producer_snapshot::decode(&bytes, expiration_ms)) {
-                (producers, replay_from) = (read, offset);
+                (producers, replay_from) = (read.producers, offset);
                 break;
             }
         }
@@ -246,26 +254,40 @@ impl Log {
         epochs.truncate_end(point.end);
         let first = segments.partition_point(|segment| segment.base_offset <= replay_from).saturating_sub(1);
         let corrupt_ranges = self.shared.corrupt_ranges.load();
+        // A corrupt transactional batch can change the outcome of other batches.
+        let verify_from = if self.producers.uses_transactions() { replay_from } else { Offset::MAX };
+        let mut first_invalid = point.end;
         for (at, segment) in segments.iter().enumerate().take(point.segment + 1).skip(first) {
             let upper = self.shared.upper_bound(segment.base_offset).unwrap_or(Offset::MAX);
             let len = if at == point.segment { point.position } else { segment.size() };
             let mut scan =
-                Scan::new(segment.file(&self.shared)?, len, segment.base_offset, upper, Offset::MAX, &corrupt_ranges);
+                Scan::new(segment.file(&self.shared)?, len, segment.base_offset, upper, verify_from, &corrupt_ranges);
             loop {
                 match scan.next()? {
-                    ScanItem::Batch { header, .. } => {
+                    ScanItem::Batch { header, position, size } => {
                         if self.epochs.matches_batch(&header) {
                             epochs.assign(header.partition_leader_epoch, header.base_offset);
                         }
                         let seen_ms = self.producers.get(header.producer_id).map_or(0, |state| state.last_seen_ms);
                         if header.base_offset >= replay_from {
-                            producers.update(&header, seen_ms);
+                            producers.update(&header, scan.marker(&header, position, size)?, seen_ms);
                         }
                     }
-                    ScanItem::Invalid { .. } if scan.resync()?.is_some() => {}
-                    ScanItem::Invalid { .. } | ScanItem::End => break,
+                    ScanItem::Invalid { offset, .. } => {
+                        first_invalid = first_invalid.min(offset.max(replay_from));
+                        if scan.resync()?.is_none() {
+                            break;
+                        }
+                    }
+                    ScanItem::End => break,
                 }
             }
+        }
+        producers.skip_offsets(first_invalid, point.end);
+        producers.skip_ranges(&corrupt_ranges, replay_from, point.end);
+        // The aborted transactions are not replayed, so they remain as unreliable as they were.
+        if let Some(unread) = self.producers.unread() {
+            producers.add_unread(UnreadRange { end: unread.end.min(point.end), ..unread });
         }
         Ok((producers, epochs))
     }

@@ -7,8 +7,10 @@ use std::io;
 
 use chronik_env::fs::{OpenMode, read_exact_at};
 use chronik_protocol::batch::BatchHeader;
+use chronik_protocol::marker::Marker;
 use chronik_protocol::types::{LeaderEpoch, Offset};
 
+use crate::aborted::AbortedTransaction;
 use crate::corruption::CorruptRange;
 use crate::epochs::EpochCache;
 use crate::error::OpenError;
@@ -26,6 +28,8 @@ pub(crate) struct Walk {
     /// The indexes rebuilt for the scanned segments. Empty if only the tail of the last segment was scanned.
     pub indexes: Vec<Indexes>,
     pub producers: ProducerStates,
+    /// The aborted transactions whose markers follow the producer snapshot.
+    pub aborted: Vec<AbortedTransaction>,
     pub epochs: EpochCache,
     pub end: Offset,
     pub appendable: bool,
@@ -84,6 +88,7 @@ impl Recoverer<'_> {
         let io = OpenError::io;
         let mut scan = Scan::new(file, segment_file.len, segment_file.base_offset, Offset::MAX, Offset(0), &[]);
         scan.check_epochs(LeaderEpoch::UNKNOWN);
+        scan.verify_transactions();
         let entry = self.last_index_entry(segment_file)?;
         let mut first_offset = segment_file.base_offset;
         let mut walk = self.new_walk(last, snapshot, epochs.clone());
@@ -92,9 +97,10 @@ impl Recoverer<'_> {
             scan.seek(position, segment_file.base_offset);
             // The index entry is trusted only if it points to a valid batch with the expected last offset.
             match scan.next().map_err(io(&path))? {
-                ScanItem::Batch { header, .. } if header.last_offset() == last_offset => {
+                ScanItem::Batch { header, position, size } if header.last_offset() == last_offset => {
                     first_offset = header.base_offset;
-                    walk.apply_batch(&header, replay_from, self.now_ms);
+                    let marker = scan.marker(&header, position, size).map_err(io(&path))?;
+                    walk.apply_batch(&header, marker, replay_from, self.now_ms);
                 }
                 _ => return Ok(None),
             }
@@ -106,7 +112,10 @@ impl Recoverer<'_> {
         }
         loop {
             match scan.next().map_err(io(&path))? {
-                ScanItem::Batch { header, .. } => walk.apply_batch(&header, replay_from, self.now_ms),
+                ScanItem::Batch { header, position, size } => {
+                    let marker = scan.marker(&header, position, size).map_err(io(&path))?;
+                    walk.apply_batch(&header, marker, replay_from, self.now_ms);
+                }
                 ScanItem::Invalid { .. } => return Ok(None),
                 ScanItem::End => break,
             }
@@ -203,6 +212,7 @@ impl Recoverer<'_> {
             first,
             indexes: Vec::new(),
             producers: snapshot.map_or_else(fresh, |(_, producers)| producers.clone()),
+            aborted: Vec::new(),
             epochs,
             end: self.listing.segments[first].base_offset,
             appendable: true,
@@ -233,6 +243,7 @@ impl Recoverer<'_> {
             let mut scan =
                 Scan::new(file, segment_file.len, segment_file.base_offset, upper, verify_from, &self.corrupt_ranges);
             scan.check_epochs(leader_epoch);
+            scan.verify_transactions();
             match self.epoch_limit {
                 Some(limit) => scan.set_max_epoch(limit),
                 None => scan.check_epochs_from(self.durable_offset),
@@ -265,7 +276,7 @@ impl Recoverer<'_> {
             match scan.next()? {
                 ScanItem::Batch { header, position, size } => {
                     indexes.add(&header, position, size, self.options.index_interval_bytes);
-                    walk.apply_batch(&header, replay_from, self.now_ms);
+                    walk.apply_batch(&header, scan.marker(&header, position, size)?, replay_from, self.now_ms);
                 }
                 // A failed append left these bytes after the last batch of a closed segment. No offsets are missing.
                 ScanItem::Invalid { position, offset } if next_base.is_some_and(|next| offset >= next) => {
@@ -336,9 +347,9 @@ impl Recoverer<'_> {
 }
 
 impl Walk {
-    fn apply_batch(&mut self, header: &BatchHeader, replay_from: Offset, now_ms: i64) {
+    fn apply_batch(&mut self, header: &BatchHeader, marker: Option<Marker>, replay_from: Offset, now_ms: i64) {
         if header.base_offset >= replay_from {
-            self.producers.update(header, now_ms);
+            self.aborted.extend(self.producers.update(header, marker, now_ms));
         }
         let epoch = header.partition_leader_epoch;
         self.epoch_conflict |= epoch >= 0 && epoch < self.epochs.latest();

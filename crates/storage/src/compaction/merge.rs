@@ -28,7 +28,9 @@ impl Compaction {
                 // Merging reuses the compaction code. With an empty offset map and an end offset of 0, that code
                 // retains every record.
                 let offset_map = OffsetMap::new(&self.options);
-                let state = CompactionState { offset_map, end: Offset(0), removal_end: Offset(0) };
+                let (aborted, removed_markers) = Default::default();
+                let state =
+                    CompactionState { offset_map, end: Offset(0), removal_end: Offset(0), aborted, removed_markers };
                 self.compact_group(group, &state, should_continue, replace)?;
             }
         }

@@ -7,6 +7,7 @@ use chronik_env::fs::{Disk, OpenMode};
 use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, SimDisk};
 use chronik_protocol::batch::{Compression, HEADER_LEN, crc_of};
 use chronik_protocol::builder::BatchBuilder;
+use chronik_protocol::marker::{Marker, MarkerType};
 use chronik_protocol::records::{self, Limits, Record};
 use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::compaction::{CompactionError, CompactionOptions, CompactionResult};
@@ -543,19 +544,21 @@ fn reset_reenables_compaction_after_corruption() {
 }
 
 #[test]
-fn tombstone_for_transactional_record_is_retained() {
+fn tombstone_deletes_transactional_record() {
     let disk = disk();
     let (mut log, _) = open(&disk, &small_segments(), with_recovery_point(0), LastShutdown::Clean);
     let mut builder = BatchBuilder::new().leader_epoch(LeaderEpoch(0)).producer(9, 0, 0).transactional();
     builder.push(NOW, Some(b"gone"), Some(b"v"), &[]);
     append_bytes(&mut log, &builder.build().expect("build the batch"));
+    let marker = Marker { producer_id: 9, producer_epoch: 0, marker_type: MarkerType::Commit, coordinator_epoch: 0 };
+    log.append_marker(marker, LeaderEpoch(0), NOW).expect("append a marker");
     append(&mut log, Compression::None, &[("gone", None)]);
     fill(&mut log, 12);
     let first = compact(&mut log, 0, compaction_options(), NOW).expect("compaction should be due");
     fill(&mut log, 12);
     compact(&mut log, first.first_dirty_offset, compaction_options(), NOW + 2 * DAY_MS)
         .expect("compaction should be due");
-    assert!(!table(&records(&log)).contains_key(&b"gone"[..]));
+    assert!(records(&log).iter().all(|record| record.key.as_deref() != Some(b"gone")));
 }
 
 #[test]

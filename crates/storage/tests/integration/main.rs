@@ -15,3 +15,4 @@ mod recovery;
 mod repair;
 mod replicas;
 mod segments;
+mod transactions;

@@ -7,6 +7,7 @@ use chronik_env::block::BlockPool;
 use chronik_env::fs::Disk;
 use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::batch::{BatchHeader, crc_of};
+use chronik_protocol::marker::{Marker, MarkerType};
 use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::{CheckpointedOffsets, LastShutdown, Log, LogOptions, SequenceCheck};
 
@@ -167,6 +168,7 @@ pub fn check_derived(log: &Log, version: &[Arc<Batch>], now_ms: i64) {
         let end = next.map_or(log.log_end_offset(), |later| later.header.base_offset);
         assert_eq!(log.end_offset_for_epoch(epoch), (epoch, end), "end offset of leader epoch {epoch}");
     }
+    check_transactions(log, &version[kept..]);
     for id in PRODUCERS {
         let last = version.iter().rev().find(|batch| batch.header.producer_id == id);
         match last {
@@ -182,6 +184,30 @@ pub fn check_derived(log: &Log, version: &[Arc<Batch>], now_ms: i64) {
             Some(_) => {}
         }
     }
+}
+
+/// Asserts that each of the log's `batches` is aborted or unstable if its transaction is.
+fn check_transactions(log: &Log, batches: &[Arc<Batch>]) {
+    let (reader, end) = (log.reader(), log.log_end_offset());
+    let mut first_open = end;
+    for (index, batch) in batches.iter().enumerate() {
+        let BatchHeader { producer_id, base_offset, .. } = batch.header;
+        if !batch.header.is_transactional() || batch.header.is_control() {
+            continue;
+        }
+        let mut markers = batches[index..].iter().filter_map(|later| Marker::parse(&later.header, later.body()));
+        let outcome = markers.find(|marker| marker.producer_id == producer_id).map(|marker| marker.marker_type);
+        let aborted = reader.aborted_transactions(reader.aborted_version(), base_offset..base_offset + 1);
+        let is_aborted = aborted.expect("list the transactions").iter().any(|entry| entry.producer_id == producer_id);
+        assert_eq!(is_aborted, outcome == Some(MarkerType::Abort), "batch at offset {base_offset}");
+        if outcome.is_none() {
+            first_open = first_open.min(base_offset.max(log.log_start_offset()));
+        }
+    }
+    // An open transaction can begin below the log start offset.
+    let stable = log.last_stable_offset(end);
+    let may_be_lower = log.log_start_offset() > 0 && stable == log.log_start_offset();
+    assert!(stable == first_open || may_be_lower, "last stable offset {stable}, expected {first_open}");
 }
 
 fn check_producer(log: &Log, last: &BatchHeader, now_ms: i64) {

@@ -6,7 +6,7 @@
 //! that:
 //!
 //! - The recovered log is a prefix of the appended batches and includes all flushed batches.
-//! - The leader epochs and producer state match that prefix.
+//! - The leader epochs, producer state and transactions match that prefix.
 //! - Repeating recovery, or crashing during recovery, does not change the log.
 //! - The log accepts new appends.
 //!
@@ -94,7 +94,7 @@ fn workload_is_deterministic() {
         assert!(first.history.ops() == second.history.ops(), "seed {seed}");
         calls.extend(first.calls);
     }
-    assert_eq!(calls.len(), 17, "workload should exercise every operation: {calls:?}");
+    assert_eq!(calls.len(), 18, "workload should exercise every operation: {calls:?}");
 }
 
 fn check_run(seed: u64, counts: &mut Counts) {

@@ -175,6 +175,15 @@ impl Batch {
         Batch::from_parts(header, self.body())
     }
 
+    /// Makes the batch part of a transaction.
+    pub fn transactional(self) -> Batch {
+        Batch::from_parts(BatchHeader { attributes: 0x10, ..self.header }, self.body())
+    }
+
+    pub fn from_bytes(bytes: &[u8]) -> Batch {
+        Batch { header: BatchHeader::parse(bytes).expect("parse the batch header"), bytes: bytes.to_vec() }
+    }
+
     pub fn body(&self) -> &[u8] {
         &self.bytes[HEADER_LEN..]
     }

@@ -9,6 +9,7 @@ use chronik_env::block::BlockPool;
 use chronik_env::fs::Disk;
 use chronik_env::random::Random;
 use chronik_env::sim_disk::{DiskCall, Failure, FaultRule, History, SimDisk};
+use chronik_protocol::marker::{Marker, MarkerType};
 use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use chronik_storage::compaction::CompactionOptions;
 use chronik_storage::{CheckpointedOffsets, LastShutdown, Log, LogOptions, SyncTicket, checkpoint};
@@ -105,6 +106,8 @@ struct Driver {
     facts: BTreeMap<usize, Vec<Fact>>,
     version: Version,
     next_sequence: BTreeMap<i64, (i16, i32)>,
+    /// Whether the workload writes transactions. It then runs no compaction, which would change their batches.
+    has_transactions: bool,
     leader_epoch: LeaderEpoch,
     now_ms: i64,
     calls: BTreeSet<&'static str>,
@@ -128,6 +131,7 @@ impl Driver {
             facts: BTreeMap::new(),
             version: Vec::new(),
             next_sequence: BTreeMap::new(),
+            has_transactions: seed % 3 == 1,
             leader_epoch: LeaderEpoch(0),
             now_ms,
             calls: BTreeSet::new(),
@@ -148,8 +152,8 @@ impl Driver {
             0..36 => ("append", Driver::append),
             36..47 => ("follow", Driver::append_as_follower),
             47..48 => ("reset", Driver::reset),
-            48..52 => ("compact", Driver::compact),
-            52..72 => ("sync", Driver::sync),
+            48..52 if !self.has_transactions => ("compact", Driver::compact),
+            48..72 => ("sync", Driver::sync),
             72..76 => ("late sync", Driver::sync_late),
             76..80 => ("recovery point", Driver::write_recovery_point),
             80..83 => ("idle", Driver::idle),
@@ -201,8 +205,24 @@ impl Driver {
     fn next_batch(&mut self, base_offset: Offset) -> Batch {
         let records = 1 + self.below(4);
         let values: Vec<Vec<u8>> = (0..records).map(|_| vec![b'a' + self.below(26) as u8; self.value_len()]).collect();
+        if self.has_transactions && self.below(3) > 0 {
+            return self.transactional_batch(base_offset, &values);
+        }
         let producer = self.producer(records as i32);
         Batch::new(base_offset, self.leader_epoch, producer, self.now_ms, &values)
+    }
+
+    /// Returns a marker or a transactional batch with `values`, from a producer that is not in `PRODUCERS`.
+    fn transactional_batch(&mut self, base_offset: Offset, values: &[Vec<u8>]) -> Batch {
+        let producer = Producer { id: PRODUCERS.end + self.below(2) as i64, epoch: 0, sequence: 0 };
+        let marker_type = match self.below(6) {
+            0 => MarkerType::Commit,
+            1 | 2 => MarkerType::Abort,
+            _ => return Batch::new(base_offset, self.leader_epoch, producer, self.now_ms, values).transactional(),
+        };
+        self.calls.insert("marker");
+        let marker = Marker { producer_id: producer.id, producer_epoch: 0, marker_type, coordinator_epoch: 0 };
+        Batch::from_bytes(&marker.to_batch(base_offset, self.leader_epoch, self.now_ms))
     }
 
     /// Returns a random value size. Most are small, and some span a sector or page boundary.
