@@ -1,5 +1,5 @@
-//! Fuzzes record batch handling: header parsing, both record readers (`walk` and `iterate`), compression and produce
-//! validation.
+//! Fuzzes record batch handling: header parsing, both record readers (`walk` and `iterate`), markers, compression and
+//! produce validation.
 
 use std::ops::ControlFlow;
 
@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use chronik_protocol::batch::{self, BatchHeader, Compression, HEADER_LEN, LOG_OVERHEAD};
 use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::compression;
+use chronik_protocol::marker::{Marker, MarkerType};
 use chronik_protocol::records::{self, Limits, Record, RecordMeta};
 use chronik_protocol::validate::{ProduceRules, TimestampType, TopicCompression, ValidatedBatch, validate};
 
@@ -54,7 +55,18 @@ pub(super) fn run(input: &[u8]) {
     // These accessors must not panic for any header.
     let _ = (header.next_offset(), header.last_sequence(), header.size());
     check_readers_agree(&header, &bytes.slice(HEADER_LEN..));
+    check_marker(&header, &bytes[HEADER_LEN..]);
     check_validation(&bytes, &decode_rules(rules));
+}
+
+/// Checks that a batch that parses as a marker survives an encode/parse round trip.
+fn check_marker(header: &BatchHeader, body: &[u8]) {
+    let Some(marker) = budget::proportional(body.len(), PER_BYTE, FIXED, || Marker::parse(header, body)) else {
+        return;
+    };
+    let batch = marker.to_batch(header.base_offset, header.partition_leader_epoch, NOW_MS);
+    let header = BatchHeader::parse(&batch).expect("a batch has a header");
+    assert_eq!(Marker::parse(&header, &batch[HEADER_LEN..]), Some(marker));
 }
 
 /// Returns the batch with a valid checksum and, unless `KEEP_LENGTH` is set, a valid length and magic byte, so
@@ -214,7 +226,9 @@ fn raw_snappy() -> Vec<u8> {
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
-    for batch in batches().into_iter().chain([raw_snappy()]) {
+    let marker = Marker { producer_id: 7, producer_epoch: 1, marker_type: MarkerType::Abort, coordinator_epoch: 3 };
+    let marker = marker.to_batch(Default::default(), Default::default(), NOW_MS).to_vec();
+    for batch in batches().into_iter().chain([raw_snappy(), marker]) {
         // Each byte encodes the topic settings to validate against: keep the producer's codec, recompress with each
         // codec, limit timestamps, or compact the topic.
         for rules in [0xe0, 0x00, 0x20, 0x40, 0x60, 0x80, 0xe5, 0xe2] {

@@ -213,6 +213,10 @@ fn check_lookups(log: &Log) {
         assert!(found_epoch <= epoch.max(-1) && offset <= range.end);
     }
     check_out_of_range(&reader, range.end);
+    let last_stable_offset = log.last_stable_offset(range.end);
+    assert!((range.start..=range.end).contains(&last_stable_offset));
+    let aborted = reader.aborted_transactions(reader.aborted_version(), range.start..last_stable_offset);
+    assert!(aborted.unwrap_or_default().is_sorted_by(|a, b| a.last_offset < b.last_offset));
 }
 
 fn check_out_of_range(reader: &LogReader, end: i64) {

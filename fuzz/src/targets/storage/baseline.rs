@@ -10,6 +10,7 @@ use chronik_env::fs::{Disk, read_file, replace_file};
 use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::batch::{BatchHeader, Compression, HEADER_LEN};
 use chronik_protocol::builder::BatchBuilder;
+use chronik_protocol::marker::{Marker, MarkerType};
 use chronik_protocol::types::TopicId;
 use chronik_storage::unclean::{self, UncleanPartitions};
 use chronik_storage::{CheckpointedOffsets, LastShutdown, Log, LogOptions, checkpoint};
@@ -98,7 +99,26 @@ fn write_log(disk: &SimDisk) {
         let header = BatchHeader::parse(&bytes).expect("a batch has a header");
         log.append(&header, &bytes[HEADER_LEN..], NOW_MS).expect("disk I/O succeeds");
     }
+    write_transactions(&mut log);
     log.close().expect("disk I/O succeeds");
+}
+
+/// Writes two aborted transactions, a committed one and an open one, and then their `.txnindex` files and a snapshot.
+fn write_transactions(log: &mut Log) {
+    let outcomes = [Some(MarkerType::Abort), Some(MarkerType::Commit), Some(MarkerType::Abort), None];
+    for (sequence, outcome) in (0..).zip(outcomes) {
+        let builder = BatchBuilder::new().base_offset(log.log_end_offset()).leader_epoch(log.latest_epoch());
+        let mut builder = builder.producer(9, 0, sequence).transactional();
+        builder.push(NOW_MS, Some(b"key"), Some(b"value"), &[]);
+        let bytes = builder.build().expect("one record fits in a batch");
+        let header = BatchHeader::parse(&bytes).expect("a batch has a header");
+        log.append(&header, &bytes[HEADER_LEN..], NOW_MS).expect("disk I/O succeeds");
+        if let Some(marker_type) = outcome {
+            let marker = Marker { producer_id: 9, producer_epoch: 0, marker_type, coordinator_epoch: sequence };
+            log.append_marker(marker, log.latest_epoch(), NOW_MS).expect("disk I/O succeeds");
+        }
+    }
+    log.snapshot_producers();
 }
 
 /// Returns the `damaged-ranges` file that recovery writes after finding a corrupt byte in a closed segment.
