@@ -9,7 +9,7 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use chronik_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use chronik_protocol::messages::{ConsumerGroupHeartbeatRequest, GroupId, OffsetCommitRequest};
-use chronik_protocol::types::TopicId;
+use chronik_protocol::types::{PartitionId, TopicId};
 use tokio::time::{Instant, sleep};
 
 use super::members::fetch_offset;
@@ -144,7 +144,7 @@ impl Consumer {
                 run.report(self.client.check_coordinator(GROUP, request_offset));
                 run.history.lock().group(GROUP).committed(partition).confirm_write(offset);
                 let (group_id, topic) = (GROUP.to_owned(), run.topic.to_owned());
-                run.record_ack(AckedWrite::Committed { group_id, topic, partition }, offset);
+                run.record_ack(AckedWrite::Committed { group_id, topic, partition: PartitionId(partition) }, offset);
             }
             Some(_) => {}
             None => self.is_in_doubt = true,
