@@ -3,6 +3,7 @@
 
 mod membership;
 mod security;
+mod transactions;
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{BrokerId, InvalidTopicName, LeaderEpoch, Offset, PartitionId};
@@ -12,6 +13,7 @@ pub use self::membership::{
     ActivateError, HeartbeatError, JoinQuorumError, RegisterBrokerError, UnregisterBrokerError,
 };
 pub use self::security::{AclError, AlterQuotasError, AlterScramError, DelegationTokenError};
+pub use self::transactions::TransactionError;
 
 /// An error placing replicas on brokers.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]

@@ -9,6 +9,10 @@ pub const GROUP_VERSION: &str = "group.version";
 /// its own metadata log format, so it supports only this one level.
 pub const METADATA_VERSION: &str = "metadata.version";
 
+/// The feature whose level 2 makes clients use the second transaction protocol (KIP-890 part 2). The coordinator
+/// accepts both protocols at every level.
+pub const TRANSACTION_VERSION: &str = "transaction.version";
+
 /// A feature flag that this version of Chronik supports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Feature {
@@ -25,6 +29,7 @@ pub struct Feature {
 pub const FEATURES: &[Feature] = &[
     Feature { name: GROUP_VERSION, supported: 0..=1, default_level: 1 },
     Feature { name: METADATA_VERSION, supported: 30..=30, default_level: 30 },
+    Feature { name: TRANSACTION_VERSION, supported: 0..=2, default_level: 2 },
 ];
 
 /// Returns the feature with this name, or `None` if it is not supported.

@@ -12,6 +12,7 @@
 
 mod credentials;
 mod groups;
+mod transactions;
 
 use std::fmt;
 
@@ -31,6 +32,10 @@ pub use self::groups::{
     ClassicMembership, ClassicProtocol, ConsumerGroupRecord, ConsumerMember, ConsumerTarget, GroupMember, GroupRecord,
     OffsetCommit, OwnedPartitions, PartitionOffset, RemoveConsumerMembers, RemoveGroup, RemoveOffsets, TopicOffsets,
     TopicPartitions,
+};
+pub use self::transactions::{
+    AbortTransactions, EndTransaction, EndedTransactionRecord, ExtendTransaction, LastTransaction, MarkersReplicated,
+    PendingOffset, ProducerRecord, RemoveTransactionalId, StagedOffsets, TransactionalIdRecord,
 };
 
 /// The highest metadata feature level that this version of Chronik reads and writes. It gates new record types, like
@@ -363,7 +368,7 @@ pub struct PartitionChange {
     pub removing: Option<BrokerList>,
 }
 
-/// A record that deletes a topic with its partitions, configs and committed offsets.
+/// A record that deletes a topic with its partitions, configs and offsets, and removes it from all transactions.
 #[derive(Clone, Copy, PartialEq, Eq, Message, Serialize)]
 pub struct RemoveTopic {
     /// The topic ID.
@@ -578,6 +583,15 @@ records! {
     ConsumerMember(ConsumerMember) = 55 v 1,
     RemoveConsumerMembers(RemoveConsumerMembers) = 56 v 1,
     ConsumerTarget(ConsumerTarget) = 57 v 1,
+    TransactionalId(TransactionalIdRecord) = 60 v 1,
+    RemoveTransactionalId(RemoveTransactionalId) = 61 v 1,
+    ExtendTransaction(ExtendTransaction) = 62 v 1,
+    StagedOffsets(StagedOffsets) = 63 v 1,
+    DropPendingOffsets(RemoveOffsets) = 64 v 1,
+    EndTransaction(EndTransaction) = 65 v 1,
+    AbortTransactions(AbortTransactions) = 66 v 1,
+    EndedTransaction(EndedTransactionRecord) = 67 v 1,
+    MarkersReplicated(MarkersReplicated) = 68 v 1,
     ClientQuota(ClientQuota) = 70 v 1,
     Acl(AclRecord) = 71 v 1,
     RemoveAcl(AclRecord) = 72 v 1,

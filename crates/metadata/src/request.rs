@@ -8,6 +8,7 @@ mod groups;
 mod log_reports;
 mod security;
 mod size;
+mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +25,10 @@ pub use self::security::{
     DeleteAcls, NewCredential, QuotaChanges, ScramChange,
 };
 pub use self::size::MAX_CHANGES;
+pub use self::transactions::{
+    InitProducer, ReplicatedMarker, StageOffsets, TransactionOperation, TransactionResult, TransactionVersion,
+    Transactions,
+};
 use crate::error::{
     AclError, ActivateError, AllocateProducerIdsError, AlterPartitionError, AlterQuotasError, AlterScramError,
     ChangeLogStartError, CreatePartitionsError, CreateTopicError, DelegationTokenError, DeleteTopicError,
@@ -144,6 +149,8 @@ pub enum Request {
     ChangeDelegationToken(ChangeDelegationToken),
     /// Describes the logs of leaderless partitions and of incomplete replicas.
     ReportLogs(ReportLogs),
+    /// Runs operations of the transaction coordinator. `chronik_coordinator::transaction` handles this request.
+    Transactions(Transactions),
 }
 
 /// A group coordinator's write to the metadata log. A broker learns only after a delay that it is no longer a group's
@@ -295,6 +302,8 @@ pub enum Response {
     ChangeDelegationToken(Result<i64, DelegationTokenError>),
     /// The result of processing the reports. Stale reports are ignored without an error.
     ReportLogs(Result<(), LimitError>),
+    /// One result per operation, in request order.
+    Transactions(Vec<TransactionResult>),
 }
 
 /// A request to change finalized feature levels atomically (KIP-1022).
@@ -764,4 +773,8 @@ pub struct RaiseLeaderEpochs {
     /// -1 skips none.
     #[serde(rename = "above")]
     pub above_epoch: LeaderEpoch,
+    /// The partitions that may have lost acknowledged records, so that their open transactions must be aborted. A crash
+    /// with `flush.mode=sync` does not cause that.
+    #[serde(default)]
+    pub lossy_partitions: Vec<(TopicId, PartitionId)>,
 }

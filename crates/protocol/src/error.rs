@@ -71,6 +71,9 @@ error_codes! {
     OutOfOrderSequenceNumber = 45, "OUT_OF_ORDER_SEQUENCE_NUMBER";
     InvalidProducerEpoch = 47, "INVALID_PRODUCER_EPOCH";
     InvalidTxnState = 48, "INVALID_TXN_STATE";
+    InvalidProducerIdMapping = 49, "INVALID_PRODUCER_ID_MAPPING";
+    InvalidTransactionTimeout = 50, "INVALID_TRANSACTION_TIMEOUT";
+    ConcurrentTransactions = 51, "CONCURRENT_TRANSACTIONS";
     TransactionalIdAuthorizationFailed = 53, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED";
     SecurityDisabled = 54, "SECURITY_DISABLED";
     OperationNotAttempted = 55, "OPERATION_NOT_ATTEMPTED";
@@ -104,7 +107,9 @@ error_codes! {
     NoReassignmentInProgress = 85, "NO_REASSIGNMENT_IN_PROGRESS";
     GroupSubscribedToTopic = 86, "GROUP_SUBSCRIBED_TO_TOPIC";
     InvalidRecord = 87, "INVALID_RECORD";
+    UnstableOffsetCommit = 88, "UNSTABLE_OFFSET_COMMIT";
     ThrottlingQuotaExceeded = 89, "THROTTLING_QUOTA_EXCEEDED";
+    ProducerFenced = 90, "PRODUCER_FENCED";
     ResourceNotFound = 91, "RESOURCE_NOT_FOUND";
     DuplicateResource = 92, "DUPLICATE_RESOURCE";
     UnacceptableCredential = 93, "UNACCEPTABLE_CREDENTIAL";
@@ -114,6 +119,7 @@ error_codes! {
     BrokerIdNotRegistered = 102, "BROKER_ID_NOT_REGISTERED";
     InconsistentTopicId = 103, "INCONSISTENT_TOPIC_ID";
     InconsistentClusterId = 104, "INCONSISTENT_CLUSTER_ID";
+    TransactionalIdNotFound = 105, "TRANSACTIONAL_ID_NOT_FOUND";
     FetchSessionTopicIdError = 106, "FETCH_SESSION_TOPIC_ID_ERROR";
     IneligibleReplica = 107, "INELIGIBLE_REPLICA";
     NewLeaderElected = 108, "NEW_LEADER_ELECTED";
@@ -123,6 +129,7 @@ error_codes! {
     StaleMemberEpoch = 113, "STALE_MEMBER_EPOCH";
     MismatchedEndpointType = 114, "MISMATCHED_ENDPOINT_TYPE";
     UnsupportedEndpointType = 115, "UNSUPPORTED_ENDPOINT_TYPE";
+    TransactionAbortable = 120, "TRANSACTION_ABORTABLE";
     InvalidRegularExpression = 128, "INVALID_REGULAR_EXPRESSION";
 }
 

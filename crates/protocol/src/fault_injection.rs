@@ -37,11 +37,13 @@ pub enum Fault {
     NoMetadataReserve,
     /// Each node uses its own wall clock, even if the other nodes disagree with it.
     LocalClockTrusted,
+    /// A delayed EndTxn of transaction version 2 ends the producer's next transaction.
+    LateEndTxnAccepted,
 }
 
 impl Fault {
     /// All faults that can be injected.
-    pub const ALL: [Fault; 13] = [
+    pub const ALL: [Fault; 14] = [
         Fault::ProducersUnknownToNewLeader,
         Fault::DeletedTopicLogReused,
         Fault::ElectionIgnoresLogs,
@@ -55,6 +57,7 @@ impl Fault {
         Fault::CommittedOffsetUnconfirmed,
         Fault::NoMetadataReserve,
         Fault::LocalClockTrusted,
+        Fault::LateEndTxnAccepted,
     ];
 }
 

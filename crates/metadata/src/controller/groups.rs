@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use chronik_protocol::types::PartitionId;
+use chronik_protocol::types::{PartitionId, PartitionKey};
 
 use super::EntryBuilder;
 use crate::error::GroupError;
 use crate::image::{CommittedOffset, Group, group_bytes, offset_bytes};
 use crate::record::{
-    GroupRecord, OffsetCommit, PartitionOffset, Record, RemoveConsumerMembers, RemoveGroup, RemoveOffsets, TopicOffsets,
+    GroupRecord, OffsetCommit, PartitionOffset, Record, RemoveConsumerMembers, RemoveGroup, RemoveOffsets,
+    TopicOffsets, TopicPartitions,
 };
 use crate::request::{CommitOffsets, DeleteOffsets, RemoveGroups, StoreConsumerGroup, StoreGroup};
 
@@ -75,12 +76,22 @@ impl EntryBuilder<'_> {
         if let Some((principal, max_bytes)) = budget.filter(|_| may_grow) {
             self.charge(&mut commit, principal, max_bytes)?;
         }
-        Ok(self.try_add(vec![Record::OffsetCommit(commit)])?)
+        let keys = commit.topics.iter().flat_map(|topic| {
+            let topic_id = topic.topic_id.uuid();
+            topic.partitions.iter().map(move |new| PartitionKey { topic_id, index: PartitionId(new.partition) })
+        });
+        let superseded = self.drop_pending_record(&commit.group_id, keys);
+        Ok(self.try_add([Record::OffsetCommit(commit)].into_iter().chain(superseded).collect())?)
     }
 
     /// Checks a commit against the budget of `principal`, if it makes the group's offsets larger. The principal then
     /// becomes the owner of all of the group's offsets.
-    fn charge(&self, commit: &mut OffsetCommit, principal: String, max_bytes: u64) -> Result<(), GroupError> {
+    pub(super) fn charge(
+        &self,
+        commit: &mut OffsetCommit,
+        principal: String,
+        max_bytes: u64,
+    ) -> Result<(), GroupError> {
         let stored = self.image.group(&commit.group_id);
         // If a commit repeats a partition, only the last offset is kept.
         let mut sizes = BTreeMap::new();
@@ -109,7 +120,7 @@ impl EntryBuilder<'_> {
         Ok(())
     }
 
-    fn check_group_limits(&self, group_id: &str, added_offsets: u64) -> Result<(), GroupError> {
+    pub(super) fn check_group_limits(&self, group_id: &str, added_offsets: u64) -> Result<(), GroupError> {
         let limits = self.limits;
         if self.image.group(group_id).is_none() && self.image.group_count() >= limits.max_groups {
             return Err(GroupError::TooManyGroups(limits.max_groups));
@@ -120,22 +131,33 @@ impl EntryBuilder<'_> {
         Ok(())
     }
 
-    /// Removes groups. Unknown groups are ignored.
+    /// Removes groups. Unknown groups are ignored. A pending offset counts like a committed one.
     pub(super) fn remove_groups(&mut self, request: RemoveGroups) -> Result<(), GroupError> {
         let should_remove = |group: &Group| !request.only_without_offsets || group.offsets().is_empty();
         let removable =
-            request.group_ids.into_iter().filter(|group_id| self.image.group(group_id).is_some_and(should_remove));
+            request.group_ids.into_iter().filter(|group_id| match self.image.has_pending_offsets(group_id) {
+                true => !request.only_without_offsets,
+                false => self.image.group(group_id).is_some_and(should_remove),
+            });
         let records: Vec<_> = removable.map(|group_id| Record::RemoveGroup(RemoveGroup { group_id })).collect();
         Ok(self.try_add(records)?)
     }
 
-    /// Deletes committed offsets. Unknown offsets are ignored.
+    /// Deletes committed offsets. Unknown offsets are ignored. A client's deletion also drops the pending offsets of
+    /// the partitions, whereas an offset does not expire while its partition has a pending one.
     pub(super) fn delete_offsets(&mut self, request: DeleteOffsets) -> Result<(), GroupError> {
         let DeleteOffsets { group_id, mut topics, committed_until_ms } = request;
-        let Some(group) = self.image.group(&group_id) else { return Ok(()) };
+        let is_expiry = committed_until_ms != i64::MAX;
+        let keys = topics.iter().filter(|_| !is_expiry).flat_map(TopicPartitions::keys);
+        let mut records = Vec::from_iter(self.drop_pending_record(&group_id, keys));
+        let Some(group) = self.image.group(&group_id) else { return Ok(self.try_add(records)?) };
         for topic in &mut topics {
             let topic_id = topic.topic_id.uuid();
-            let should_remove = |committed: &CommittedOffset| committed.committed_ms <= committed_until_ms;
+            let should_remove = |committed: &CommittedOffset| {
+                let key = PartitionKey { topic_id, index: committed.partition };
+                !is_expiry
+                    || committed.committed_ms <= committed_until_ms && !self.image.has_pending_offset(&group_id, key)
+            };
             topic.partitions.sort_unstable();
             topic.partitions.dedup();
             topic
@@ -144,12 +166,11 @@ impl EntryBuilder<'_> {
         }
         topics.retain(|topic| !topic.partitions.is_empty());
         if topics.is_empty() {
-            return Ok(());
+            return Ok(self.try_add(records)?);
         }
         let removed: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
         let is_emptied = group.generation.is_none() && group.consumer.is_none() && removed == group.offsets().len();
-        let mut records = Vec::new();
-        if is_emptied && committed_until_ms == i64::MAX {
+        if is_emptied && !is_expiry {
             // As in Kafka, the group continues to exist until empty groups are cleaned up, so that a client can delete
             // the offsets and then the group.
             let owner = group.offsets_charge(&group_id).map(|(owner, _)| owner.to_owned()).unwrap_or_default();

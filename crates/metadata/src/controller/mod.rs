@@ -24,6 +24,7 @@ mod replacements;
 mod scram;
 mod sessions;
 mod topics;
+mod transactions;
 mod unclean_recovery;
 
 use std::collections::BTreeSet;
@@ -31,7 +32,7 @@ use std::collections::BTreeSet;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
 use crate::entry::RECORD_OVERHEAD;
-use crate::error::{HeartbeatError, JoinQuorumError, LimitError};
+use crate::error::{HeartbeatError, JoinQuorumError, LimitError, TransactionError};
 use crate::ids::TopicIdGenerator;
 use crate::image::Image;
 use crate::record::Record;
@@ -48,6 +49,7 @@ use unclean_recovery::UncleanRecovery;
 
 pub use log_comparison::ElectionKind;
 pub use sessions::FencingCause;
+pub use transactions::Entry;
 pub use unclean_recovery::Election;
 
 /// Topic names that clients cannot create: the metadata log, the audit log, and Apache Kafka's internal topics.
@@ -390,6 +392,10 @@ impl Controller {
                 Response::ChangeLogStarts(all.into_iter().map(|r| builder.change_log_start(r)).collect())
             }
             Request::CoordinatorWrite(r) => r.not_coordinator_response(),
+            // The coordinator crate handles this request through `Controller::build_entry`.
+            Request::Transactions(r) => {
+                Response::Transactions(vec![Err(TransactionError::Unsupported); r.operations.len()])
+            }
             Request::JoinQuorum(r) => {
                 let joined = builder.join_quorum(r, &self.activation);
                 // The node's old process is marked as exited so that its last heartbeat cannot get it unfenced. Raft

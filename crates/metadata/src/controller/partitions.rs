@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, PartitionKey};
 
 use super::EntryBuilder;
 use super::elections::meets_min_isr;
@@ -190,9 +190,12 @@ impl EntryBuilder<'_> {
             }));
         }
         let raised = records.len() as u32;
-        if raised > 0 {
-            self.try_add(records)?;
+        for &(topic_id, index) in &request.lossy_partitions {
+            if self.image.partition(topic_id, index).is_some_and(|partition| partition.leader == request.broker_id) {
+                records.extend(self.abort_record(PartitionKey { topic_id, index }));
+            }
         }
+        self.try_add(records)?;
         Ok(raised)
     }
 }

@@ -32,11 +32,14 @@ impl EntryBuilder<'_> {
                 false => self.preferred_leader(partition).map(|leader| (leader, leader_change(key, partition, leader))),
             };
             let result = elected.and_then(|(leader, record)| {
-                bytes += record.encoded_len() + RECORD_OVERHEAD;
+                let abort = request.unclean.then(|| self.abort_record(key)).flatten();
+                bytes +=
+                    abort.iter().chain([&record]).map(|record| record.encoded_len() + RECORD_OVERHEAD).sum::<usize>();
                 if bytes > self.limits.max_entry_bytes {
                     return Err(ElectLeaderError::TooMany);
                 }
                 records.push(record);
+                records.extend(abort);
                 Ok(leader)
             });
             results.push(ElectedLeader { topic_id: topic.id, partition: index, result });

@@ -223,13 +223,16 @@ impl EntryBuilder<'_> {
         if is_alive || is_last || self.image.controller() == Some(node_id) {
             return JoinQuorumError::Duplicate(node_id);
         }
-        let isr_removals =
-            self.isr_removal_records(node_id, !is_empty && replaced.directory_id.uuid() == new_directory_id);
+        let has_records = !is_empty && replaced.directory_id.uuid() == new_directory_id;
+        let isr_removals = self.isr_removal_records(node_id, has_records);
         if !isr_removals.is_empty() {
             self.add_unchecked(isr_removals);
             return JoinQuorumError::Replacing(node_id);
         }
         self.add_unchecked(vec![Record::QuorumMember(QuorumMember { role: QuorumMember::REMOVED, ..replaced })]);
+        if !has_records {
+            self.add_unchecked(self.lost_disk_abort_records(node_id));
+        }
         JoinQuorumError::Replacing(node_id)
     }
 }

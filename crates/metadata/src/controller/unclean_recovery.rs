@@ -139,13 +139,16 @@ impl UncleanRecovery {
                     builder.isr_change_record(topic, key.index, partition, vec![leader], rules.min_insync_replicas)
                 }
             };
-            bytes += record.encoded_len() + RECORD_OVERHEAD;
+            let may_lose_records = kind != ElectionKind::Verified || log.trust == LogTrust::CrashedAsync;
+            let abort = may_lose_records.then(|| builder.abort_record(key)).flatten();
+            bytes += abort.iter().chain([&record]).map(|record| record.encoded_len() + RECORD_OVERHEAD).sum::<usize>();
             if bytes > builder.max_batch_bytes() && !records.is_empty() {
                 self.due.insert((0, key));
                 break;
             }
             self.partitions.remove(&key);
             records.push(record);
+            records.extend(abort);
             let logs = replicas.iter().filter_map(|replica| Some((replica.id, replica.log?))).collect();
             elections.push(Election { key, leader, kind, logs });
         }
@@ -181,12 +184,17 @@ impl EntryBuilder<'_> {
         if self.image.broker(broker_id).map(|broker| broker.epoch) != Some(broker_epoch) {
             return Ok(());
         }
+        let mut lossy = Vec::new();
         for LogReport { topic_id, partition: index, leader_epoch, mut log } in reports {
             let key = PartitionKey { topic_id, index };
             let current = find(&self.image, key, leader_epoch);
             let Some((topic, partition)) = current.filter(|(_, partition)| partition.has_replica_on(broker_id)) else {
                 continue;
             };
+            // A partition's only replica leads again without an election.
+            if log.trust == LogTrust::Incomplete && partition.replicas().len() == 1 {
+                lossy.push(key);
+            }
             if partition.leader < 0 {
                 // No leader has had this epoch, so it is probably corrupt and must not win a comparison.
                 if log.last_epoch >= leader_epoch {
@@ -213,7 +221,7 @@ impl EntryBuilder<'_> {
                 })])?;
             }
         }
-        Ok(())
+        self.try_add(lossy.into_iter().filter_map(|key| self.abort_record(key)).collect())
     }
 
     fn describe_replicas(

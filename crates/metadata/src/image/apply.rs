@@ -48,13 +48,25 @@ impl Image {
             Record::RemovalBound(r) => self.advance_removal_bound(r),
             Record::Config(r) => self.set_config(r),
             Record::Group(r) => self.groups.put(r),
-            Record::RemoveGroup(r) => self.groups.remove(&r.group_id),
+            Record::RemoveGroup(r) => {
+                self.groups.remove(&r.group_id);
+                self.transactions.remove_group(&r.group_id);
+            }
             Record::OffsetCommit(r) => self.groups.commit(r, |topic_id| self.topics.by_id(topic_id).is_some()),
             Record::RemoveOffsets(r) => self.groups.remove_offsets(r),
             Record::ConsumerGroup(r) => self.groups.put_consumer(r),
             Record::ConsumerMember(r) => self.groups.put_consumer_member(r),
             Record::RemoveConsumerMembers(r) => self.groups.remove_consumer_members(r),
             Record::ConsumerTarget(r) => self.groups.put_consumer_target(r),
+            Record::TransactionalId(r) => self.transactions.put(r),
+            Record::RemoveTransactionalId(r) => self.transactions.remove(&r.transactional_id),
+            Record::ExtendTransaction(r) => self.transactions.extend(r),
+            Record::StagedOffsets(r) => self.transactions.stage_offsets(r),
+            Record::DropPendingOffsets(r) => self.transactions.drop_offsets(r),
+            Record::EndTransaction(r) => self.end_transaction(r),
+            Record::AbortTransactions(r) => self.abort_transactions(r),
+            Record::EndedTransaction(r) => self.transactions.put_ended(r),
+            Record::MarkersReplicated(r) => self.transactions.complete_markers(r),
             Record::ClientQuota(r) => self.quotas.set(r),
             Record::ScramCredential(r) => self.scram.set(r),
             Record::SaltSecret(r) => self.salt_secret = r.secret.as_slice().into(),
@@ -115,6 +127,7 @@ impl Image {
         self.remove_removal_bounds(&topic);
         self.remove_configs(RESOURCE_TOPIC, topic.name());
         self.groups.remove_topic(id);
+        self.transactions.remove_topic(id);
     }
 
     fn put_partition(&mut self, r: &PartitionRecord) {
@@ -216,8 +229,8 @@ impl Image {
 
     /// Visits the records that reproduce this image, in canonical order: cluster, features, quorum members, brokers,
     /// topic tombstones, topics with their partitions, removal bounds, configs, producer IDs, consumer groups with
-    /// their offsets, quotas, SCRAM credentials, delegation tokens, the secret used to make up SCRAM salts for unknown
-    /// users, and ACLs.
+    /// their offsets, transactional IDs, quotas, SCRAM credentials, delegation tokens, the secret used to make up SCRAM
+    /// salts for unknown users, and ACLs.
     pub(crate) fn for_each_record(&self, mut visit: impl FnMut(&Record)) {
         if let Some(cluster_id) = &self.cluster_id {
             let cluster_id = cluster_id.as_ref().to_owned();
@@ -254,6 +267,7 @@ impl Image {
             visit(&Record::ProducerIds(ProducerIds { broker_id: -1, next_producer_id: self.next_producer_id }));
         }
         self.groups.for_each_record(&mut visit);
+        self.transactions.for_each_record(&mut visit);
         self.quotas.for_each_record(&mut visit);
         self.scram.for_each_record(&mut visit);
         self.delegation_tokens.values().for_each(|token| visit(&Record::DelegationToken((**token).clone())));

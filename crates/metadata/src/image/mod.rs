@@ -17,6 +17,7 @@ mod scram;
 mod sorted;
 mod tombstones;
 mod topics;
+mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -44,8 +45,12 @@ pub use removal_bounds::RemovalBound;
 pub(crate) use scram::record as scram_record;
 pub use scram::{ScramCredentials, scram_credential, scram_hash, scram_mechanism};
 pub use topics::{PartitionDelta, Topic};
+pub use transactions::{
+    EndedTransaction, MAX_ENDED_TRANSACTIONS, OpenTransaction, PendingOffsets, Producer, TRANSACTION_PARTITION_BYTES,
+    TransactionUsage, TransactionalId,
+};
 
-use crate::features::feature;
+use crate::features::{TRANSACTION_VERSION, feature};
 use crate::hash::Fnv128;
 use crate::record::{DelegationTokenRecord, Endpoint, QuorumMember};
 use groups::Groups;
@@ -54,6 +59,7 @@ pub(crate) use partition::Interner;
 use quotas::ClientQuotas;
 use tombstones::Tombstones;
 use topics::Topics;
+use transactions::Transactions;
 
 /// A resource that can have dynamic configs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -151,6 +157,7 @@ pub struct Image {
     configs: OrdMap<i32, OrdMap<Arc<str>, Arc<Configs>>>,
     next_producer_id: i64,
     groups: Groups,
+    transactions: Transactions,
     quotas: ClientQuotas,
     scram: scram::Scram,
     delegation_tokens: OrdMap<String, Arc<DelegationTokenRecord>>,
@@ -183,6 +190,7 @@ impl Default for Image {
             configs: OrdMap::new(),
             next_producer_id: 0,
             groups: Groups::default(),
+            transactions: Transactions::default(),
             quotas: ClientQuotas::default(),
             scram: scram::Scram::default(),
             delegation_tokens: OrdMap::new(),
@@ -231,6 +239,9 @@ impl Image {
 
     /// Returns the finalized level of a feature, or 0 if the feature is disabled or unknown.
     pub fn finalized_level(&self, name: &str) -> i32 {
+        if name == TRANSACTION_VERSION && !self.supports_transactions() {
+            return 0;
+        }
         self.features
             .get(name)
             .copied()
@@ -414,9 +425,10 @@ impl Image {
         self.groups.of_topic(topic_id).map(|group_id| &**group_id)
     }
 
-    /// Returns the bytes of stored groups and committed offsets that are charged to a principal or IP address.
+    /// Returns the bytes of stored groups, committed offsets and pending offsets that are charged to a principal or IP
+    /// address.
     pub fn group_bytes_of(&self, owner: &str) -> u64 {
-        self.groups.by_owner.get(owner).copied().unwrap_or(0)
+        self.groups.by_owner.get(owner).copied().unwrap_or(0) + self.transaction_usage(Some(owner)).offset_bytes
     }
 
     /// Returns the largest [`Image::group_bytes_of`] of any owner. State without an owner is not counted.
@@ -432,6 +444,12 @@ impl Image {
     /// Returns the total number of committed offsets across all groups.
     pub fn committed_offset_count(&self) -> u64 {
         self.groups.offset_count()
+    }
+
+    /// Returns the number of partitions, groups, committed offsets and transactional IDs, which determines the cost of
+    /// hashing the image or writing it as a snapshot.
+    pub fn item_count(&self) -> u64 {
+        self.partition_count() + self.group_count() + self.committed_offset_count() + self.transactional_id_count()
     }
 
     /// Returns the client quotas. Images share the same `Arc` until a quota changes.
@@ -501,6 +519,7 @@ impl Image {
             + self.brokers().map(|b| size_of::<Broker>() + 32 + endpoints(b)).sum::<usize>()
             + self.quorum().map(|member| size_of::<QuorumMember>() + 32 + member.host.len()).sum::<usize>()
             + self.groups.memory_bytes()
+            + self.transactions.memory_bytes()
             + self.quotas.memory_bytes()
             + self.scram.memory_bytes()
             + self.delegation_tokens.values().map(|token| 480 + token.encoded_len()).sum::<usize>()

@@ -68,7 +68,7 @@ pub struct GroupRecord {
     pub owner: String,
 }
 
-/// A record that deletes a group with its members and committed offsets.
+/// A record that deletes a group with its members and its committed and pending offsets.
 #[derive(Clone, PartialEq, Eq, Message, Serialize)]
 pub struct RemoveGroup {
     /// The group ID.
@@ -137,7 +137,8 @@ pub struct TopicPartitions {
     pub partitions: Vec<i32>,
 }
 
-/// A record that deletes committed offsets of a group.
+/// A record that deletes committed offsets of a group or, as `DropPendingOffsets`, its pending offsets in all
+/// transactions.
 #[derive(Clone, PartialEq, Eq, Message, Serialize)]
 pub struct RemoveOffsets {
     /// The group ID.

@@ -601,6 +601,7 @@ fn only_the_leader_can_bump_leader_epochs() {
             broker_epoch: None,
             partitions: partitions.clone(),
             above_epoch: LeaderEpoch::UNKNOWN,
+            lossy_partitions: Vec::new(),
         })
     };
     assert_eq!(controller.handle(5, raise(BrokerId(leader.0 + 1))).response, Response::RaiseLeaderEpochs(Ok(0)));

@@ -11,7 +11,7 @@ use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
 use uuid::Uuid;
 
 use crate::common;
-use crate::common::{heartbeat, register, send_heartbeat, with_brokers};
+use crate::common::*;
 
 const DUPLICATE_BROKER_REGISTRATION: i16 = 101;
 const REQUEST_TIMED_OUT: i16 = 7;
@@ -332,4 +332,20 @@ fn commits_need_a_full_disk_if_the_other_voters_are_no_majority() {
     assert!(!needs_full_disk(2, DiskState::Full, &[]));
     assert!(needs_full_disk(2, DiskState::Full, &[3]));
     assert!(needs_full_disk(3, DiskState::Full, &[]));
+}
+
+#[test]
+fn replaced_disk_aborts_the_transactions_on_its_unreplicated_partitions() {
+    let mut controller = single_voter();
+    join(&mut controller, 2, 2, false).expect("the node joins");
+    start_broker(&mut controller, 2);
+    create_topic(&mut controller, NewTopic { assignments: vec![assignment(0, &[2])], ..new_topic("t", -1, -1) });
+    open_transaction(&mut controller);
+    send_heartbeat(&mut controller, 0, |image| BrokerHeartbeat { want_fence: true, ..heartbeat(2)(image) })
+        .expect("the broker is registered");
+    controller.set_unreachable_brokers([BrokerId(2)].into());
+    run_ticks(&mut controller, 0);
+    assert!(has_open_transaction(&controller));
+    assert_eq!(join(&mut controller, 2, 22, false).err(), Some(REQUEST_TIMED_OUT));
+    assert!(!has_open_transaction(&controller));
 }

@@ -200,6 +200,87 @@ fn pinned() -> Vec<(Record, &'static str)> {
             "0039010a016712016d1a180a1209080706050403020111100f0e0d0c0b0a0912020304",
         ),
         (
+            Record::TransactionalId(TransactionalIdRecord {
+                transactional_id: "x".into(),
+                producer: ProducerRecord { id: 7, epoch: 2 },
+                previous_producer: Some(ProducerRecord { id: 7, epoch: 1 }),
+                timeout_ms: 3,
+                updated_ms: 4,
+                owner: "o".into(),
+                sequence: 5,
+                last: Some(LastTransaction {
+                    producer: ProducerRecord { id: 7, epoch: 1 },
+                    is_committed: true,
+                    is_first_in_epoch: true,
+                    started_ms: 6,
+                }),
+            }),
+            "003c010a01781204080710021a04080710012003280432016f3805420c0a0408071001100118012006",
+        ),
+        (Record::RemoveTransactionalId(RemoveTransactionalId { transactional_id: "x".into() }), "003d010a0178"),
+        (
+            Record::ExtendTransaction(ExtendTransaction {
+                transactional_id: "x".into(),
+                started_ms: 2,
+                topics: vec![TopicPartitions { topic_id: id(), partitions: vec![1] }],
+                group_ids: vec!["g".into()],
+            }),
+            "003e010a017810021a170a1209080706050403020111100f0e0d0c0b0a09120101220167",
+        ),
+        (
+            Record::StagedOffsets(StagedOffsets {
+                transactional_id: "x".into(),
+                group_id: "g".into(),
+                owner: "o".into(),
+                offsets: vec![PendingOffset {
+                    topic_id: id(),
+                    offset: PartitionOffset { partition: 1, offset: 2, ..PartitionOffset::default() },
+                    position: 3,
+                }],
+            }),
+            "003f010a01781201671a016f221c0a1209080706050403020111100f0e0d0c0b0a091204080110021803",
+        ),
+        (
+            Record::DropPendingOffsets(RemoveOffsets {
+                group_id: "g".into(),
+                topics: vec![TopicPartitions { topic_id: id(), partitions: vec![1] }],
+            }),
+            "0040010a016712170a1209080706050403020111100f0e0d0c0b0a09120101",
+        ),
+        (
+            Record::EndTransaction(EndTransaction {
+                transactional_id: "x".into(),
+                is_committed: true,
+                bumps_epoch: true,
+                ended_ms: 2,
+            }),
+            "0041010a0178100118012002",
+        ),
+        (
+            Record::AbortTransactions(AbortTransactions { topic_id: id(), partition: 1, ended_ms: 2 }),
+            "0042010a1209080706050403020111100f0e0d0c0b0a0910011802",
+        ),
+        (
+            Record::EndedTransaction(EndedTransactionRecord {
+                transactional_id: "x".into(),
+                producer: ProducerRecord { id: 7, epoch: 1 },
+                marker_epoch: 2,
+                sequence: 3,
+                is_committed: true,
+                ended_offset: 4,
+                topics: vec![TopicPartitions { topic_id: id(), partitions: vec![1] }],
+            }),
+            "0043010a017812040807100118022003280130043a170a1209080706050403020111100f0e0d0c0b0a09120101",
+        ),
+        (
+            Record::MarkersReplicated(MarkersReplicated {
+                producer_id: 7,
+                sequence: 3,
+                topics: vec![TopicPartitions { topic_id: id(), partitions: vec![1] }],
+            }),
+            "004401080710031a170a1209080706050403020111100f0e0d0c0b0a09120101",
+        ),
+        (
             Record::ClientQuota(ClientQuota {
                 entity: vec![
                     QuotaEntityPart { kind: "client-id".into(), name: None },

@@ -224,22 +224,33 @@ fn partition_that_is_created_below_the_minimum_isr_has_its_other_replicas_in_the
 /// Returns a cluster of three brokers in which `t-0` is in leader epoch 2, so that logs can end in different epochs.
 fn cluster_in_epoch_2() -> Controller {
     let mut controller = cluster(3);
-    let partitions = vec![(controller.pending_image().topic("t").expect("the topic exists").id, 0)];
-    let request = RaiseLeaderEpochs { broker_id: 1, broker_epoch: None, partitions, above_epoch: 1 };
+    let partitions = vec![(controller.pending_image().topic("t").expect("the topic exists").id, PartitionId(0))];
+    let request = RaiseLeaderEpochs {
+        broker_id: BrokerId(1),
+        broker_epoch: None,
+        partitions,
+        above_epoch: LeaderEpoch(1),
+        lossy_partitions: Vec::new(),
+    };
     assert_eq!(controller.handle(1, Request::RaiseLeaderEpochs(request)).response, Response::RaiseLeaderEpochs(Ok(1)));
     controller
 }
 
 /// Restarts all three brokers after a crash, which must leave `elr` eligible. Returns the leader that is elected if
 /// their logs have the given last epochs and end offsets.
-fn leader_after_crash(before: &Controller, elr: &[BrokerId], logs: [(LeaderEpoch, Offset); 3]) -> BrokerId {
+fn leader_after_crash(before: &Controller, elr: &[i32], logs: [(i32, i64); 3]) -> i32 {
     let mut controller = restart_controller(before);
     advance_time(&mut controller, 0, SESSION_MS, &[]);
     assert_eq!(state(&controller), (-1, vec![], elr.to_vec()));
     assert!([1, 2, 3].iter().all(|id| try_register(&mut controller, *id, RESTARTED)));
     advance_time(&mut controller, SESSION_MS, SESSION_MS, &[1, 2, 3]);
     for (id, (last_epoch, end_offset)) in (1..).zip(logs) {
-        report_logs(&mut controller, SESSION_MS, id, LogSummary { last_epoch, ..crashed(end_offset) });
+        report_logs(
+            &mut controller,
+            SESSION_MS,
+            id,
+            LogSummary { last_epoch: LeaderEpoch(last_epoch), ..crashed(end_offset) },
+        );
     }
     state(&controller).0
 }
@@ -260,4 +271,47 @@ fn last_isr_member_that_truncated_into_an_earlier_epoch_beats_complete_replicas(
 #[test]
 fn restored_copy_with_an_uncommitted_later_epoch_beats_complete_replicas() {
     assert_eq!(leader_after_crash(&cluster_in_epoch_2(), &[1, 2, 3], [(0, 100), (1, 50), (0, 100)]), 2);
+}
+
+#[test]
+fn elections_that_may_lose_records_abort_open_transactions_in_the_same_entry() {
+    for (trust, is_requested, is_aborted) in [
+        (LogTrust::Crashed, false, false),
+        (LogTrust::CrashedAsync, false, true),
+        (LogTrust::Incomplete, false, true),
+        (LogTrust::Crashed, true, true),
+    ] {
+        let mut controller = after_power_loss(&[1, 2, 3]);
+        open_transaction(&mut controller);
+        for id in 1..=3 {
+            controller.handle(1, log_reports(controller.pending_image(), id, |_| LogSummary { trust, ..crashed(5) }));
+        }
+        let records = match is_requested {
+            true => {
+                controller.handle(1, Request::ElectLeaders(ElectLeaders { unclean: true, partitions: None })).records
+            }
+            false => controller.tick(SESSION_MS).records,
+        };
+        assert!(matches!(records[..], [Record::PartitionChange(_), ..]) && state(&controller).0 > 0, "{trust:?}");
+        assert_eq!(has_open_transaction(&controller), !is_aborted, "{trust:?}");
+    }
+}
+
+#[test]
+fn only_replica_aborts_open_transactions_only_if_it_may_have_lost_records() {
+    let mut controller = cluster(1);
+    let partitions = vec![(open_transaction(&mut controller), PartitionId(0))];
+    for lossy_partitions in [Vec::new(), partitions.clone()] {
+        let (broker_id, above_epoch, stays_open) = (BrokerId(1), LeaderEpoch::UNKNOWN, lossy_partitions.is_empty());
+        let partitions = partitions.clone();
+        let request = RaiseLeaderEpochs { broker_id, broker_epoch: None, partitions, above_epoch, lossy_partitions };
+        controller.handle(1, Request::RaiseLeaderEpochs(request));
+        assert_eq!(has_open_transaction(&controller), stays_open);
+    }
+    let topic_id = open_transaction(&mut controller);
+    let log = LogSummary { trust: LogTrust::Incomplete, ..crashed(5) };
+    let reports = vec![LogReport { topic_id, partition: PartitionId(0), leader_epoch: LeaderEpoch(2), log }];
+    let broker_epoch = controller.pending_image().broker(BrokerId(1)).expect("the broker is registered").epoch;
+    controller.handle(1, Request::ReportLogs(ReportLogs { broker_id: BrokerId(1), broker_epoch, reports }));
+    assert!(!has_open_transaction(&controller));
 }

@@ -3,8 +3,8 @@
 use chronik_metadata::controller::{Controller, ControllerConfig, Decision, TickResult};
 use chronik_metadata::error::HeartbeatError;
 use chronik_metadata::record::{
-    AclRecord, ConsumerGroupRecord, ConsumerMember, ConsumerTarget, Endpoint, GroupMember, GroupRecord,
-    OwnedPartitions, TopicPartitions,
+    AclRecord, ConsumerGroupRecord, ConsumerMember, ConsumerTarget, Endpoint, ExtendTransaction, GroupMember,
+    GroupRecord, OwnedPartitions, TopicPartitions, TransactionalIdRecord,
 };
 use chronik_metadata::request::*;
 use chronik_metadata::{Image, Partition, Record};
@@ -377,4 +377,20 @@ pub fn replay<'a>(log: impl IntoIterator<Item = &'a Vec<Record>>, epoch: i32) ->
         image.apply(Offset(offset), LeaderEpoch(epoch), records);
     }
     image
+}
+
+/// Opens a transaction on `t-0`, and returns the topic's ID.
+pub fn open_transaction(controller: &mut Controller) -> Uuid {
+    let topic_id = controller.pending_image().topic("t").expect("the topic exists").id;
+    let topics = vec![TopicPartitions { topic_id: topic_id.into(), partitions: vec![0] }];
+    let records = vec![
+        Record::TransactionalId(TransactionalIdRecord { transactional_id: "x".into(), ..Default::default() }),
+        Record::ExtendTransaction(ExtendTransaction { transactional_id: "x".into(), topics, ..Default::default() }),
+    ];
+    controller.build_entry(1, &mut |entry| entry.add(records.clone()).expect("the records fit"));
+    topic_id
+}
+
+pub fn has_open_transaction(controller: &Controller) -> bool {
+    controller.pending_image().oldest_transaction_start_ms().is_some()
 }

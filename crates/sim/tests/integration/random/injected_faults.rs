@@ -22,6 +22,7 @@ fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
         Fault::CommittedOffsetUnconfirmed => (plan.nodes > 1 && has(Workload::Commits), &["G1"]),
         Fault::NoMetadataReserve => (plan.finale == Some(Finale::AllDisksFull), &["L3"]),
         Fault::LocalClockTrusted => (plan.nodes > 2 && plan.kinds.contains(&FaultKind::WrongClock), &["D", "G1"]),
+        Fault::LateEndTxnAccepted => (true, &["T"]),
         Fault::LossyVoterVotes => (corrupts || plan.kinds.contains(&FaultKind::Restore), &["M", "G1"]),
         Fault::TombstonesRemovedEarly => (plan.nodes > 1 && has(Workload::Compaction), &["D14"]),
         Fault::OutdatedStrayReused => {

@@ -1,0 +1,86 @@
+//! The errors of the transaction coordinator.
+
+use chronik_protocol::error::ErrorCode;
+use chronik_protocol::types::{PartitionId, TopicId};
+use serde::{Deserialize, Serialize};
+
+use super::GroupError;
+
+/// The reason why a transaction operation was rejected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum TransactionError {
+    /// The cluster's feature level does not include transactions.
+    #[error("transactions are not available until all nodes have been upgraded")]
+    Unsupported,
+    /// The transactional ID is empty.
+    #[error("the transactional ID must not be empty")]
+    EmptyId,
+    /// The timeout is not between 1 and this maximum in milliseconds.
+    #[error("the transaction timeout must be between 1 and {0} ms (transaction.max.timeout.ms)")]
+    InvalidTimeout(i32),
+    /// The transactional ID does not exist or has another producer ID.
+    #[error("the producer ID is not assigned to the transactional ID, which may have expired")]
+    UnknownProducer,
+    /// The producer epoch is not the current one.
+    #[error("the producer is fenced: a newer producer uses its transactional ID, or its transaction has ended")]
+    Fenced,
+    /// There is no transaction to end, or it has ended with the other outcome.
+    #[error("no transaction is open, and the last one did not end with the requested outcome")]
+    InvalidState,
+    /// The partition or group is not part of an open transaction.
+    #[error("the partition or group was not added to the transaction")]
+    NotInTransaction,
+    /// This partition does not exist.
+    #[error("partition {1} of topic ID {0} does not exist")]
+    UnknownPartition(TopicId, PartitionId),
+    /// Too many transactions of the ID await markers. The operation can be repeated once
+    /// [`TransactionalId::can_begin`](crate::image::TransactionalId::can_begin) is true.
+    #[error("too many earlier transactions of this transactional ID are waiting for their markers")]
+    TooManyEnded,
+    /// Earlier operations have filled the entry. The operation can be repeated immediately in another request.
+    #[error("the batch of transaction operations is too large for one metadata log entry")]
+    EntryFull,
+    /// The limit of this many transactional IDs is reached, and none of them can be evicted.
+    #[error("the limit of {0} transactional IDs is reached, and all of them have unfinished transactions")]
+    TooManyIds(u64),
+    /// The transaction would take more than this many bytes.
+    #[error("the partitions and offsets of the transaction would exceed the limit of {0} bytes")]
+    TooLarge(u64),
+    /// The unfinished transactions of the ID's owner would take more than this many bytes.
+    #[error("the unfinished transactions of the principal would exceed the limit of {0} bytes")]
+    OwnerOverLimit(u64),
+    /// The offsets were rejected as they would be outside a transaction.
+    #[error(transparent)]
+    Group(#[from] GroupError),
+}
+
+impl TransactionError {
+    /// Returns the Kafka error code for the latest version of the coordinator's APIs.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            TransactionError::Unsupported => ErrorCode::CoordinatorNotAvailable,
+            TransactionError::EmptyId => ErrorCode::InvalidRequest,
+            TransactionError::InvalidTimeout(_) => ErrorCode::InvalidTransactionTimeout,
+            TransactionError::UnknownProducer => ErrorCode::InvalidProducerIdMapping,
+            TransactionError::Fenced => ErrorCode::ProducerFenced,
+            TransactionError::InvalidState => ErrorCode::InvalidTxnState,
+            TransactionError::NotInTransaction => ErrorCode::TransactionAbortable,
+            TransactionError::UnknownPartition(..) => ErrorCode::UnknownTopicOrPartition,
+            TransactionError::TooManyEnded | TransactionError::EntryFull => ErrorCode::ConcurrentTransactions,
+            TransactionError::TooManyIds(_) | TransactionError::TooLarge(_) | TransactionError::OwnerOverLimit(_) => {
+                ErrorCode::PolicyViolation
+            }
+            TransactionError::Group(error) => error.code(),
+        }
+    }
+
+    /// Returns the Kafka error code for an API version that may lack `PRODUCER_FENCED` (KIP-588) or
+    /// `TRANSACTION_ABORTABLE` (KIP-890). Produce and TxnOffsetCommit lack the former in all versions.
+    pub fn code_for(&self, has_producer_fenced: bool, has_transaction_abortable: bool) -> ErrorCode {
+        match self.code() {
+            ErrorCode::ProducerFenced if !has_producer_fenced => ErrorCode::InvalidProducerEpoch,
+            ErrorCode::TransactionAbortable if !has_transaction_abortable => ErrorCode::InvalidTxnState,
+            code => code,
+        }
+    }
+}
