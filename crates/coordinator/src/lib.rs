@@ -1,4 +1,5 @@
-//! The group coordinator's state machines, for the classic protocol and the consumer protocol (KIP-848).
+//! The group coordinator's state machines, for the classic protocol and the consumer protocol (KIP-848), and the
+//! rules of the [`transaction`] coordinator.
 //!
 //! This crate decides how a group reacts to a request or a timeout. It never performs I/O, reads a clock or generates
 //! random numbers. The caller passes in the time (in monotonic milliseconds) and new member IDs, persists the state
@@ -47,6 +48,7 @@
 pub mod classic;
 pub mod consumer;
 mod memory;
+pub mod transaction;
 
 pub use classic::{
     ClassicGroup, ClassicResponse, ClassicSettings, ClassicState, Effects, JoinRequest, JoinResponse, JoinedMember,

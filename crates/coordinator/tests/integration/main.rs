@@ -1,4 +1,4 @@
-//! Tests of the classic and consumer group protocols.
+//! Tests of the classic and consumer group protocols, and of the transaction coordinator.
 
 mod classic;
 mod common;
@@ -7,3 +7,6 @@ mod consumer_fixture;
 mod consumer_histories;
 mod migration;
 mod random_histories;
+mod transaction_fixture;
+mod transaction_histories;
+mod transactions;
