@@ -8,7 +8,8 @@ use chronik_metadata::Request;
 pub enum Lane {
     /// The requests that brokers make for themselves, such as registrations and ISR changes.
     Cluster,
-    /// Offset commits and changes of group state.
+    /// Offset commits, changes of group state, and transactions. They share a lane so that plain and transactional
+    /// offset commits keep their order.
     Groups,
     /// The administrative requests of clients.
     Admin,
@@ -20,7 +21,7 @@ impl Lane {
     /// Returns the lane of a request that can change metadata, which is never [`Lane::Heartbeats`].
     pub(crate) fn of(request: &Request) -> Lane {
         match request {
-            Request::CoordinatorWrite(_) => Lane::Groups,
+            Request::CoordinatorWrite(_) | Request::Transactions(_) => Lane::Groups,
             Request::ElectLeaders(_) | Request::ChangeLogStart(_) | Request::ChangeLogStarts(_) => Lane::Admin,
             request if request.is_administrative() => Lane::Admin,
             _ => Lane::Cluster,

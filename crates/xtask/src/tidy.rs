@@ -22,7 +22,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("storage", &["env", "protocol"]),
     ("tls", &["config", "env"]),
     ("client", &["config", "env", "protocol", "security", "tls"]),
-    ("quorum", &["consensus", "env", "protocol", "metadata", "storage"]),
+    ("quorum", &["consensus", "coordinator", "env", "protocol", "metadata", "storage"]),
     (
         "broker",
         &[

@@ -111,7 +111,7 @@ pub(super) const KEYS: &[Key] = &[
         "Directory for the metadata log, if it should be separate from the data directory."),
     broker("metadata.log.max.record.bytes.between.snapshots", Long, Some("20971520"), AtLeast(1), High, ReadOnly,
         "Number of bytes of new metadata log entries after which a node writes a snapshot. A node also writes one after \
-         100,000 entries.").is(Supported),
+         100,000 entries. Both thresholds grow with the size of the metadata, up to 16 times.").is(Supported),
     broker("metadata.log.max.snapshot.interval.ms", Long, Some("3600000"), AtLeast(0), High, ReadOnly,
         "Maximum time between metadata snapshots, if the metadata has changed."),
     broker("metadata.log.segment.bytes", Int, Some("1073741824"), AtLeast(8_388_608), High, ReadOnly,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_coordinator::transaction::TransactionSettings;
 use chronik_metadata::Image;
 use chronik_metadata::cluster_time::{ClockReport, ClusterTime};
 use chronik_metadata::controller::ControllerConfig;
@@ -20,7 +21,8 @@ use chronik_metadata::request::{
     CreatePartitions, CreatePartitionsResult, CreateTopicResult, CreateTopics, DeleteAcls, DeleteOffsets,
     DeleteTopicResult, DeleteTopics, ElectLeaders, ElectedLeader, HeartbeatResponse, JoinQuorum, JoinedQuorum,
     ProducerIdBlock, RaiseLeaderEpochs, RegisterBroker, RegisteredBroker, RemoveGroups, ReportCompaction, ReportLogs,
-    Request, Response, SetConfigs, SetConfigsResult, StoreConsumerGroup, StoreGroup, UnregisterBroker, UpdateFeatures,
+    Request, Response, SetConfigs, SetConfigsResult, StoreConsumerGroup, StoreGroup, TransactionResult, Transactions,
+    UnregisterBroker, UpdateFeatures,
 };
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
@@ -55,11 +57,17 @@ pub struct ControllerOptions {
     pub queue_limit: usize,
     /// The limits and timeouts that the controller applies.
     pub rules: ControllerConfig,
+    /// The limits and timeouts of the transaction coordinator.
+    pub transactions: TransactionSettings,
 }
 
 impl Default for ControllerOptions {
     fn default() -> Self {
-        ControllerOptions { queue_limit: 4096, rules: ControllerConfig::default() }
+        ControllerOptions {
+            queue_limit: 4096,
+            rules: ControllerConfig::default(),
+            transactions: TransactionSettings::default(),
+        }
     }
 }
 
@@ -445,6 +453,8 @@ typed! {
     remove_groups(RemoveGroups) -> Result<(), GroupError>;
     /// Deletes committed offsets from a group; see [`DeleteOffsets`].
     delete_offsets(DeleteOffsets) -> Result<(), GroupError>;
+    /// Runs operations of the transaction coordinator; see [`Transactions`].
+    transactions(Transactions) -> Vec<TransactionResult>;
     /// Sets or removes client quotas; see [`AlterQuotas`].
     alter_quotas(AlterQuotas) -> Vec<Result<(), AlterQuotasError>>;
     /// Sets or deletes SCRAM credentials; see [`AlterScramCredentials`].

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_coordinator::transaction::{self, TransactionSettings};
 use chronik_env::Env;
 use chronik_env::net::BoxFuture;
 use chronik_metadata::cluster_time::{ClockReport, ClockReports, ClusterTime};
@@ -37,6 +38,10 @@ pub(crate) const PROPOSAL_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// is much shorter than the broker session timeout. Raft heartbeats are sent every 100 ms by default.
 const UNRESPONSIVE_TIMEOUT_MS: u64 = 1_500;
 
+/// The maximum time in milliseconds between two checks of the transaction timers, which follow the wall clock and can
+/// therefore become due early.
+const MAX_TRANSACTION_TICK_DELAY_MS: i64 = 10_000;
+
 type CommitResult = Result<(), NotCommitted>;
 
 /// A response that is delayed until the request's own entry, if any, and all earlier entries have committed.
@@ -61,6 +66,7 @@ pub(crate) struct ActiveController {
     log: Arc<dyn MetadataLog>,
     epoch: LeaderEpoch,
     controller: Controller,
+    transactions: TransactionSettings,
     clocks: ClockReports,
     in_flight: Option<InFlightProposal>,
     /// The metadata log entries collected for the next write to the log.
@@ -88,6 +94,7 @@ impl ActiveController {
         let image = Image::clone(&log.image());
         ActiveController {
             controller: Controller::new(env.random.next_u64(), epoch, image, options.rules.clone()),
+            transactions: options.transactions.clone(),
             clocks: ClockReports::new(env.clock.monotonic_ms()),
             next_tick_ms: Some(env.clock.monotonic_ms()),
             env,
@@ -131,7 +138,7 @@ impl ActiveController {
             let reason = "the remaining disk space is reserved for deleting topics and records".to_owned();
             return Err(SubmitError::OutOfResources { reason });
         }
-        // Groups, offsets and tokens expire by the time that the controller stores in them.
+        // Groups, offsets, transactions and tokens expire by the time that the controller stores in them.
         let is_token_change = matches!(request, Request::CreateDelegationToken(_) | Request::ChangeDelegationToken(_));
         if (is_group_change || is_token_change) && !self.env.clock.is_synchronized() {
             return Err(SubmitError::Busy);
@@ -145,7 +152,15 @@ impl ActiveController {
         }
         let responds_before_commit = request.responds_before_commit();
         let is_unclean = matches!(&request, Request::ElectLeaders(election) if election.unclean);
-        let Decision { records, response } = self.controller.handle(self.env.clock.latest_wall_ms(), request);
+        let Decision { records, response } = match request {
+            Request::Transactions(batch) => {
+                let now_ms = self.env.clock.latest_wall_ms();
+                let decision = transaction::handle(&mut self.controller, &self.transactions, now_ms, &batch);
+                self.schedule_transaction_timers();
+                decision
+            }
+            request => self.controller.handle(self.env.clock.latest_wall_ms(), request),
+        };
         if let (true, Response::ElectLeaders(elected)) = (is_unclean, &response) {
             brokers::report_unclean_elections(elected, self.controller.pending_image(), self.log.metrics());
         }
@@ -231,9 +246,38 @@ impl ActiveController {
         brokers::report_elections(&elections, self.controller.pending_image(), self.log.metrics());
         let cause = |broker| self.controller.fencing_cause(broker, now_ms);
         brokers::report_changes(&records, &image, cause, self.log.metrics());
+        let records = if records.is_empty() { self.run_transaction_timers() } else { records };
         self.has_tick_entry = !records.is_empty();
         self.next_tick_ms = next_ms;
+        self.schedule_transaction_timers();
         self.push(records);
+    }
+
+    /// Returns the records that abort timed-out transactions and remove expired transactional IDs.
+    fn run_transaction_timers(&mut self) -> Vec<Record> {
+        if !self.env.clock.is_synchronized() {
+            return Vec::new();
+        }
+        let records = transaction::tick(&mut self.controller, &self.transactions, self.env.clock.wall_ms());
+        for record in &records {
+            if let Record::EndTransaction(end) = record {
+                tracing::info!(transactional_id = ?end.transactional_id, "aborting a transaction that has exceeded its timeout");
+            }
+        }
+        records
+    }
+
+    /// Moves the next tick forward to the first transaction timer.
+    fn schedule_transaction_timers(&mut self) {
+        let Some(due_ms) = transaction::next_timer_ms(self.controller.pending_image(), &self.transactions) else {
+            return;
+        };
+        let delay_ms = match self.env.clock.is_synchronized() {
+            true => due_ms.saturating_sub(self.env.clock.wall_ms()).clamp(0, MAX_TRANSACTION_TICK_DELAY_MS),
+            false => MAX_TRANSACTION_TICK_DELAY_MS,
+        };
+        let tick_ms = self.env.clock.monotonic_ms() + delay_ms as u64;
+        self.next_tick_ms = Some(self.next_tick_ms.map_or(tick_ms, |next_ms| next_ms.min(tick_ms)));
     }
 
     /// Submits the collected metadata entries to the log as one proposal, unless an earlier proposal is still in

@@ -12,6 +12,12 @@ use super::local::{LocalOptions, LogLocation, SinceSnapshot};
 use super::published::PublishedState;
 use super::raft::quorum_state::QuorumStateFile;
 
+/// The number of items in the metadata image for which the amount of log between snapshots grows by its configured
+/// value. The cost of snapshots per entry then does not depend on the size of the image.
+const ITEMS_PER_SCALE_STEP: u64 = 100_000;
+/// The highest multiple of the configured amount of log between snapshots, which bounds disk use and replay time.
+pub(crate) const MAX_SNAPSHOT_SCALE: u64 = 16;
+
 /// The result of a job on a blocking pool, or `None` if no such job is running.
 pub(crate) type JobSlot<T> = Option<BoxFuture<'static, Option<T>>>;
 
@@ -31,8 +37,9 @@ impl LogContext {
     /// Starts to write the published metadata image as a snapshot, if one is due and none is being written.
     pub fn maybe_start_snapshot(&mut self) {
         let SinceSnapshot { entries, bytes } = self.since_snapshot;
-        let is_due = entries >= self.options.snapshot_entries
-            || bytes >= self.options.snapshot_bytes
+        let scale = snapshot_scale(self.published.image().item_count());
+        let is_due = entries / scale >= self.options.snapshot_entries
+            || bytes / scale >= self.options.snapshot_bytes
             // A node with a full disk must keep following the log, so it reclaims each segment as early as it can.
             || bytes >= u64::from(self.options.segment_bytes) && self.env.disk.is_using_reserve();
         if !is_due || self.snapshot.is_some() {
@@ -45,10 +52,25 @@ impl LogContext {
     }
 }
 
+/// Returns the factor for the amount of log between snapshots of an image with this many items.
+fn snapshot_scale(items: u64) -> u64 {
+    (1 + items / ITEMS_PER_SCALE_STEP).min(MAX_SNAPSHOT_SCALE)
+}
+
 /// Waits for a background job and clears its slot. Returns `None` if the slot is empty or the job was dropped without a
 /// result. This function is cancel safe.
 pub(crate) async fn join_job<T>(job: &mut JobSlot<T>) -> Option<T> {
     let value = job.as_mut()?.await;
     *job = None;
     value
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn larger_images_are_written_less_often_up_to_a_bound() {
+        assert_eq!([0, 99_999, 100_000, 1_000_000, u64::MAX].map(snapshot_scale), [1, 1, 2, 11, 16]);
+    }
 }

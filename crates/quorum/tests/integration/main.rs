@@ -8,3 +8,4 @@ mod leadership;
 mod local;
 mod queues;
 mod raft;
+mod transactions;

@@ -56,9 +56,9 @@ pub struct LocalOptions {
     /// Set by the operator to accept data loss: the log may open although it ends before the recovery point, but only
     /// if it ends at exactly this offset. If `None`, such a log fails to open.
     pub accepted_end: Option<Offset>,
-    /// The number of entries since the last snapshot that triggers a new snapshot.
+    /// The number of entries since the last snapshot that triggers a new snapshot. It is multiplied for large images.
     pub snapshot_entries: u64,
-    /// The number of log bytes since the last snapshot that triggers a new snapshot.
+    /// The number of log bytes since the last snapshot that triggers a new snapshot. It is multiplied for large images.
     pub snapshot_bytes: u64,
     /// The size in bytes at which a segment is rolled.
     pub segment_bytes: u32,
@@ -88,15 +88,18 @@ impl LocalOptions {
             max_batch_bytes: 64 << 20,
             heartbeat_ms: 100,
             election_timeout_ms: 500,
-            retained_bytes: 8 << 20,
+            retained_bytes: 32 << 20,
         }
     }
 
-    /// Sets the number of log bytes between snapshots. Segments and the entries in memory are limited to that size too,
-    /// because a snapshot could otherwise replace none of them.
+    /// Sets the number of log bytes between snapshots. A lower value than the current one also limits segments and the
+    /// entries in memory to that size, because a snapshot could otherwise replace none of them.
     pub fn with_snapshot_bytes(self, snapshot_bytes: u64) -> Self {
         let segment_bytes = u64::from(self.segment_bytes).min(snapshot_bytes) as u32;
-        let retained_bytes = (self.retained_bytes as u64).min(snapshot_bytes) as usize;
+        let retained_bytes = match snapshot_bytes < self.snapshot_bytes {
+            true => (self.retained_bytes as u64).min(snapshot_bytes) as usize,
+            false => self.retained_bytes,
+        };
         LocalOptions { snapshot_bytes, segment_bytes, retained_bytes, ..self }
     }
 }

@@ -17,6 +17,7 @@ use chronik_storage::{CORRUPT_RANGES_FILE, CheckpointedOffsets, Log, LogOptions,
 use super::batch::{self, BatchError, VerifiedBatch};
 use super::snapshots;
 use super::{LocalOptions, LogLocation, META_TOPIC_ID, OpenError, SinceSnapshot};
+use crate::log::context::MAX_SNAPSHOT_SCALE;
 
 /// The metadata log and its state after recovery.
 pub(crate) struct RecoveredLog {
@@ -48,7 +49,8 @@ pub(super) fn open(location: &LogLocation, options: &LocalOptions, now_ms: i64) 
     if has_legacy_entries {
         // The old data directory format 1 spreads one atomic change over several offsets. Forcing a snapshot replaces
         // those log entries.
-        since_snapshot.entries = since_snapshot.entries.max(options.snapshot_entries);
+        since_snapshot.entries =
+            since_snapshot.entries.max(options.snapshot_entries.saturating_mul(MAX_SNAPSHOT_SCALE));
     }
     Ok(RecoveredLog { log, image, since_snapshot, recovery, restored: None })
 }

@@ -15,8 +15,7 @@ use crate::log::published::PublishedState;
 /// The minimum number of log entries between two periodic hashes of the metadata image.
 const MIN_INTERVAL: u64 = 1024;
 /// Scales how often the metadata image is hashed. The number of log entries between two hashes is about this value
-/// times the total number of partitions, consumer groups and committed offsets. Larger images are hashed less often
-/// because hashing reads the whole image.
+/// times [`Image::item_count`]. Larger images are hashed less often because hashing reads the whole image.
 const ENTRIES_PER_ITEM: u64 = 4;
 /// The number of Raft ticks without a new log entry after which the latest metadata image is hashed.
 const IDLE_TICKS: u64 = 20;
@@ -89,6 +88,5 @@ impl Fingerprints {
 }
 
 fn interval(image: &Image) -> u64 {
-    let items = image.partition_count() + image.group_count() + image.committed_offset_count();
-    (items * ENTRIES_PER_ITEM).max(MIN_INTERVAL).next_power_of_two()
+    (image.item_count() * ENTRIES_PER_ITEM).max(MIN_INTERVAL).next_power_of_two()
 }
