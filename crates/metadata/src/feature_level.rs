@@ -43,6 +43,8 @@ features! {
     RemovalBounds = 2,
     /// Nodes agree on the time (decision 0048).
     ClusterTime = 2,
+    /// The metadata log stores transactions, and partition leaders write their markers (decision 0052).
+    Transactions = 3,
 }
 
 /// Returns the level that a node supports if its message does not state one.
@@ -104,6 +106,13 @@ impl Record {
         use Record::*;
         let with_owner = |owner: &str| if owner.is_empty() { Feature::Base } else { Feature::GroupOwners };
         match self {
+            TransactionalId(_) | RemoveTransactionalId(_) | ExtendTransaction(_) | StagedOffsets(_) => {
+                Feature::Transactions
+            }
+            DropPendingOffsets(_) | EndTransaction(_) | AbortTransactions(_) | EndedTransaction(_) => {
+                Feature::Transactions
+            }
+            MarkersReplicated(_) => Feature::Transactions,
             RemovalBound(_) => Feature::RemovalBounds,
             Group(record) => with_owner(&record.owner),
             ConsumerGroup(record) => with_owner(&record.owner),
@@ -137,6 +146,7 @@ impl Request {
     pub fn feature(&self) -> Feature {
         use Request::*;
         match self {
+            Transactions(_) => Feature::Transactions,
             ReportLogs(_) => Feature::LogReports,
             ChangeLogStarts(_) => Feature::CommittedLogStarts,
             ReportCompaction(_) => Feature::RemovalBounds,

@@ -39,11 +39,13 @@ pub enum Fault {
     LocalClockTrusted,
     /// The controller raises the feature level although an offline node may run an earlier version.
     FeatureLevelRaisedEarly,
+    /// A delayed EndTxn of transaction version 2 ends the producer's next transaction.
+    LateEndTxnAccepted,
 }
 
 impl Fault {
     /// All faults that can be injected.
-    pub const ALL: [Fault; 14] = [
+    pub const ALL: [Fault; 15] = [
         Fault::ProducersUnknownToNewLeader,
         Fault::DeletedTopicLogReused,
         Fault::ElectionIgnoresLogs,
@@ -58,6 +60,7 @@ impl Fault {
         Fault::NoMetadataReserve,
         Fault::LocalClockTrusted,
         Fault::FeatureLevelRaisedEarly,
+        Fault::LateEndTxnAccepted,
     ];
 }
 
