@@ -70,6 +70,8 @@ mod groups;
 
 mod partitions;
 
+mod transaction_client;
+
 mod error;
 
 mod directory;
