@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use crate::audit::Audit;
-use crate::partitions::{Partitions, produce_rules};
+use crate::partitions::{Partitions, ProducerChecks, produce_rules};
 use crate::peers::Connection;
 use crate::peers::Peers;
 use crate::settings::LiveSettings;
@@ -135,7 +135,7 @@ impl AuditTopicWriter {
         let batch = validate(batch, &rules, now_ms)?;
         let appended = self
             .partitions
-            .append(&partition, batch, Acks::All, now_ms, Instant::now() + WRITE_TIMEOUT, &|| Ok(()))
+            .append(&partition, batch, Acks::All, now_ms, Instant::now() + WRITE_TIMEOUT, ProducerChecks::default())
             .await?;
         if let Some(ack) = appended.ack {
             ack.await??;

@@ -41,11 +41,17 @@ pub enum Fault {
     FeatureLevelRaisedEarly,
     /// A delayed EndTxn of transaction version 2 ends the producer's next transaction.
     LateEndTxnAccepted,
+    /// A leader writes an unreported marker again, which can end the producer's next transaction.
+    StaleMarkerAccepted,
+    /// The last stable offset equals the high watermark, even if a transaction is open.
+    StableOffsetPassesOpenTransaction,
+    /// A Fetch response omits the aborted transactions that began in an earlier leader epoch.
+    AbortedReadAfterLeaderChange,
 }
 
 impl Fault {
     /// All faults that can be injected.
-    pub const ALL: [Fault; 15] = [
+    pub const ALL: [Fault; 18] = [
         Fault::ProducersUnknownToNewLeader,
         Fault::DeletedTopicLogReused,
         Fault::ElectionIgnoresLogs,
@@ -61,6 +67,9 @@ impl Fault {
         Fault::LocalClockTrusted,
         Fault::FeatureLevelRaisedEarly,
         Fault::LateEndTxnAccepted,
+        Fault::StaleMarkerAccepted,
+        Fault::StableOffsetPassesOpenTransaction,
+        Fault::AbortedReadAfterLeaderChange,
     ];
 }
 

@@ -110,6 +110,11 @@ fn render_chronik_metrics(broker: &MonitoredBroker, snapshot: &Snapshot) -> Stri
         "Number of committed records that this node truncated because a leader without them was elected",
         broker.partitions.metrics().lost_records.clone(),
     );
+    registry.register(
+        "unexplained_transactions",
+        "Number of open transactions that this node aborted in a partition because the metadata lacked their outcome",
+        broker.partitions.metrics().unexplained_transactions.clone(),
+    );
     let logs: Family<TopicLabel, Gauge> = Family::default();
     for rows in snapshot.partitions.chunk_by(|a, b| a.topic == b.topic) {
         let bytes: u64 = rows.iter().filter_map(|row| row.bytes).sum();

@@ -42,6 +42,8 @@ pub(crate) struct LogMetrics {
     /// The number of committed records that this broker truncated as a follower. Any such record means that a replica
     /// that lacked it was elected leader.
     pub(crate) lost_records: Counter,
+    /// The number of open transactions that this broker aborted in a log because the metadata lacked their outcome.
+    pub(crate) unexplained_transactions: Counter,
 }
 
 impl Default for LogMetrics {
@@ -56,6 +58,7 @@ impl Default for LogMetrics {
             repaired_ranges: Counter::default(),
             truncated_records: Counter::default(),
             lost_records: Counter::default(),
+            unexplained_transactions: Counter::default(),
         }
     }
 }

@@ -7,6 +7,7 @@ mod apply_image;
 mod compaction;
 mod eligibility;
 mod eviction;
+mod markers;
 mod open_partitions;
 mod opening;
 mod orphans;
@@ -43,6 +44,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
 use self::eligibility::Eligibility;
+use self::markers::MarkerWriter;
 use self::open_partitions::OpenPartitions;
 use self::readable::{MetaPartition, check_leader_epoch};
 use self::removal::Removals;
@@ -53,10 +55,12 @@ use crate::log_limit::log_limited;
 use crate::metrics::LogMetrics;
 use crate::settings::LiveSettings;
 use crate::topics::ResolvedTopic;
+use crate::transaction_client::TransactionClient;
 
 pub(crate) use self::compaction::LogCleaner;
 pub(crate) use self::partition::{
-    LeaderResponse, ListedOffsets, NextFetch, Offsets, Partition, ProduceError, batch_headers,
+    LeaderResponse, ListedOffsets, NextFetch, Offsets, Partition, ProduceError, ProducerChecks, Transaction,
+    batch_headers,
 };
 pub(crate) use self::produce_rules::produce_rules;
 #[cfg(test)]
@@ -93,6 +97,8 @@ pub(crate) struct Partitions {
     closed_bytes: Mutex<HashMap<PartitionKey, u64, foldhash::fast::FixedState>>,
     corruption_found: Notify,
     eligibility: Eligibility,
+    pub(crate) transactions: Arc<TransactionClient>,
+    markers: MarkerWriter,
 }
 
 impl Partitions {
@@ -114,6 +120,8 @@ impl Partitions {
             ),
             directories: LogDirs::new(env.clone(), dir.clone()),
             strays: Strays::new(dir.clone()),
+            transactions: Arc::new(TransactionClient::new(env.tasks.clone(), controller.clone())),
+            markers: MarkerWriter::default(),
             env,
             dir,
             checkpoints,
@@ -221,7 +229,7 @@ impl Partitions {
         let partitions = keys.iter().map(|key| (key.topic_id, key.index)).collect();
         let broker_id = self.settings.node_id();
         let broker_epoch = self.controller.image().broker(broker_id).map(|broker| broker.epoch);
-        RaiseLeaderEpochs { broker_id, broker_epoch, partitions, above_epoch }
+        RaiseLeaderEpochs { broker_id, broker_epoch, partitions, above_epoch, lossy_partitions: Vec::new() }
     }
 
     /// Requests that the controller bump a partition's leader epoch above `above_epoch`, the latest epoch in its log.
@@ -266,6 +274,7 @@ impl Partitions {
                 let reader = self.controller.reader();
                 let offsets = Offsets {
                     high_watermark: log_end,
+                    last_stable: log_end,
                     log_start: reader.log_start_offset(),
                     log_end,
                     leader_epoch: image.epoch(),

@@ -80,11 +80,16 @@ impl Partitions {
         if image.supports(Feature::LogReports) {
             return Vec::new();
         }
-        let is_async = |topic: &Topic| self.topic_config(image, topic.name()).flush_mode == FlushMode::Async;
         let mut keys = self.elr_partitions(image);
-        keys.retain(|key| self.dir.unclean().start_mode(*key) == LastShutdown::Unclean);
-        keys.retain(|key| image.topic_by_id(key.topic_id).is_some_and(is_async));
+        keys.retain(|key| self.may_have_lost_acknowledged(image, *key));
         keys
+    }
+
+    /// Returns whether a crash may have lost acknowledged records of a replica, because it uses `flush.mode=async`.
+    fn may_have_lost_acknowledged(&self, image: &Image, key: PartitionKey) -> bool {
+        let is_async = |topic: &Topic| self.topic_config(image, topic.name()).flush_mode == FlushMode::Async;
+        self.dir.unclean().start_mode(key) == LastShutdown::Unclean
+            && image.topic_by_id(key.topic_id).is_some_and(is_async)
     }
 
     /// Returns the partitions that have this broker in their ELR according to `image`.
@@ -207,7 +212,10 @@ pub(crate) async fn recover(
         )
     };
     for chunk in to_bump.chunks(PARTITIONS_PER_REQUEST) {
-        bump_epochs(controller, queue.partitions.epoch_bump_request(chunk, above), max_wait).await?;
+        let mut request = queue.partitions.epoch_bump_request(chunk, above);
+        let lossy = chunk.iter().filter(|key| queue.partitions.may_have_lost_acknowledged(&image, **key));
+        request.lossy_partitions = lossy.map(|key| (key.topic_id, key.index)).collect();
+        bump_epochs(controller, request, max_wait).await?;
     }
     let finished = blocking(tasks, move || queue.partitions.finish_recovery(std::mem::take(&mut queue.failed.lock())));
     finished.await.ok_or_else(aborted)?.map_err(StartError::Recovery)?;

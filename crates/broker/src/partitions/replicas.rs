@@ -56,12 +56,13 @@ impl Partitions {
     }
 
     /// Requests any due ISR changes for the open partitions that this broker leads, which removes lagging followers.
-    /// Call this periodically.
+    /// Also starts the check of their open transactions. Call this periodically.
     pub(crate) fn maybe_alter_isrs(self: &Arc<Self>) {
         for partition in
             self.all_open().iter().filter(|partition| partition.is_leader() && !self.is_withheld(partition))
         {
             self.maybe_alter_isr(partition);
+            self.check_open_transactions(partition);
             // A leader may have deleted records on its own, for example while it was the only replica. No follower can
             // join the ISR until the metadata has that log start offset.
             if partition.offsets().log_start > partition.committed_start() {

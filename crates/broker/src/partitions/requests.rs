@@ -14,8 +14,7 @@ use chronik_storage::LogReader;
 use tokio::time::{Instant, sleep};
 
 use super::partition::Appended;
-use super::{Partition, Partitions, ProduceError};
-use crate::budget::OverBudget;
+use super::{Partition, Partitions, ProduceError, ProducerChecks};
 
 /// The function by which [`Partitions::open`] looks up a partition, such as `get_leader` or `get_replica`.
 type Lookup = fn(&Partitions, &Topic, PartitionId) -> Result<Arc<Partition>, ErrorCode>;
@@ -70,20 +69,22 @@ impl Partitions {
         acks: Acks,
         now_ms: i64,
         deadline: Instant,
-        admit_producer: &(dyn Fn() -> Result<(), OverBudget> + Sync),
+        checks: ProducerChecks<'_>,
     ) -> Result<Appended, ProduceError> {
         if self.files.is_exhausted() {
             self.wait_for_descriptors(deadline).await?;
         }
         if partition.appended_bytes() > 0 {
-            return partition.append(batch, acks, now_ms, admit_producer);
+            return partition.append(batch, acks, now_ms, checks);
         }
         // The first append waits for fsyncs, because it marks the log as unclean and may create its directory. Its
         // producer is not charged, which exempts about one producer ID each time that the log is opened.
-        let partition = partition.clone();
-        let appended =
-            blocking_on(&*self.env.tasks, Pool::LogIo, move || partition.append(batch, acks, now_ms, &|| Ok(())));
-        appended.await.unwrap_or(Err(ProduceError::Closed))
+        let (partition, transaction) = (partition.clone(), checks.transaction.cloned());
+        let append = move || {
+            let checks = ProducerChecks { transaction: transaction.as_ref(), ..ProducerChecks::default() };
+            partition.append(batch, acks, now_ms, checks)
+        };
+        blocking_on(&*self.env.tasks, Pool::LogIo, append).await.unwrap_or(Err(ProduceError::Closed))
     }
 
     /// Loads up to `max_bytes` from offset `from` into the page cache if they are not there, so that reading them does
@@ -97,7 +98,7 @@ impl Partitions {
     }
 
     /// Waits until enough logs are flushed that another one can be written. Fails at `deadline`.
-    async fn wait_for_descriptors(self: &Arc<Self>, deadline: Instant) -> Result<(), ProduceError> {
+    pub(super) async fn wait_for_descriptors(self: &Arc<Self>, deadline: Instant) -> Result<(), ProduceError> {
         let mut interval = INITIAL_POLL_INTERVAL;
         while self.files.is_exhausted() {
             self.dir.health().check_writable()?;

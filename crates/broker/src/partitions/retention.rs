@@ -80,6 +80,7 @@ impl Partitions {
     }
 
     pub(super) fn apply_retention_to(&self, partition: &Partition) {
+        self.limit_deletion(partition);
         let freed_bytes = partition.apply_retention(self.env.clock.wall_ms());
         if freed_bytes > 0 {
             let log_start = partition.offsets().log_start;
@@ -91,6 +92,7 @@ impl Partitions {
     /// Queues a request to advance the log start offset of a replicated partition that this broker leads, if records
     /// have expired or its log starts above the offset in the metadata. Blocks the calling thread.
     pub(super) fn propose_log_start(&self, partition: &Partition) {
+        self.limit_deletion(partition);
         if let Some(change) = partition.log_start_proposal(self.env.clock.wall_ms()) {
             self.log_starts.proposed.lock().insert(partition.key, change);
         }

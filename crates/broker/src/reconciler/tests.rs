@@ -63,6 +63,7 @@ fn leader_epoch_bump_applies_to_open_log() {
             broker_epoch: None,
             partitions,
             above_epoch: LeaderEpoch(6),
+            lossy_partitions: Vec::new(),
         };
         api.controller
             .raise_leader_epochs(request)

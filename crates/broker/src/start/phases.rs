@@ -307,6 +307,7 @@ impl Components {
     pub(super) fn start_tasks(&self, Network { env, settings, peers, stop, .. }: &Network) {
         self.lifecycle.reconciler.start(&env.tasks, self.image.clone(), stop.clone());
         self.api.group.groups.start(stop.clone());
+        self.partitions.start_marker_writer(stop);
         let repairer = ReplicaRepairer {
             env: env.clone(),
             settings: settings.clone(),

@@ -113,6 +113,7 @@ fn requests((incarnation, since): &Incarnation, image: &Image) -> Vec<Request> {
             broker_epoch,
             partitions,
             above_epoch: LeaderEpoch::UNKNOWN,
+            lossy_partitions: Vec::new(),
         }));
     }
     let mut groups = image.groups().map(|(group_id, _)| group_id);

@@ -102,6 +102,9 @@ async fn delete(
         if let Some(error) = *controller_error {
             return Err(error);
         }
+        if !cx.broker.partitions.wait_for_reported_markers(&partition, offset).await {
+            return Err(*controller_error.insert(ErrorCode::RequestTimedOut));
+        }
         // The controller rejects the deletion if leadership has changed since the offsets were read.
         let request = ChangeLogStart { topic_id, partition: index, offset, leader_epoch: Some(offsets.leader_epoch) };
         match cx.broker.controller.change_log_start(request).await {

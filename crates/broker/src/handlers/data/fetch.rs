@@ -1,10 +1,10 @@
 //! Handler for Fetch (1). Returns whole batches, up to the high watermark for consumers and up to the log end offset
-//! for followers.
+//! for followers. A `read_committed` consumer reads only up to the last stable offset.
 //!
 //! A fetch waits until `min_bytes` are available or `max_wait_ms` has passed. It does not poll: partitions notify the
 //! waiting fetch, which rereads only those that changed.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,30 +17,30 @@ use chronik_protocol::messages::fetch_response::{EpochEndOffset, FetchableTopicR
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
 use chronik_protocol::types::{BrokerId, DEBUGGING_CONSUMER, LeaderEpoch, Offset, PartitionKey};
 use chronik_replication::{FetchPosition, ReplicaFetch};
-use chronik_security::acl::Operation;
 use chronik_storage::{BatchSlice, ReadError};
 use tokio::time::{Duration, Instant};
 
+use self::lookup::{find, resolve_topic_names};
 use super::leadership::confirm_leadership;
-use super::{Context, Services, current_leader};
+use super::{Context, READ_COMMITTED, Services, current_leader};
 use crate::authorization::{Access, is_node};
 use crate::backpressure::FetchReservation;
 use crate::handlers::data::fetch_session::{
     FetchKind, LastSentOffsets, NO_OFFSETS_SENT, SessionOwner, Target, TargetKey, Targets,
 };
 use crate::handlers::prelude::*;
-use crate::handlers::wire_name;
 use crate::log_limit::log_limited;
 use crate::metrics::TopicTraffic;
 use crate::offload::offload_if_many;
 use crate::origin::Origin;
 use crate::partitions::Waiter;
 use crate::partitions::{NO_EPOCH, ReadFrom, Readable, batch_headers};
-use crate::partitions::{Offsets, Partition, Partitions};
+use crate::partitions::{Offsets, Partition};
 use crate::quotas::QuotaType;
 use crate::time_slice::TimeSlice;
-use crate::topics;
 
+mod committed;
+mod lookup;
 mod wait;
 
 /// The first version that identifies topics by ID (KIP-516).
@@ -49,7 +49,6 @@ const FIRST_WITH_TOPIC_IDS: i16 = 13;
 const FIRST_WITH_SESSIONS: i16 = 7;
 /// The first version with which a consumer may fetch from a follower (KIP-392).
 const FIRST_WITH_FOLLOWER_READS: i16 = 11;
-const READ_COMMITTED: i8 = 1;
 /// Maximum length of a client's rack ID, in bytes. A longer rack ID is ignored.
 const MAX_RACK_BYTES: usize = 1_000;
 /// A fetch with more partition results than this waits at most [`LARGE_FETCH_MAX_WAIT`], because the memory that those
@@ -92,6 +91,11 @@ impl FetchParams {
             Readable::Data(partition) if self.follower.is_some() => partition.appended_bytes(),
             partition => partition.progress(),
         }
+    }
+
+    /// Returns the offset at which a transaction keeps this fetch from reading up to the high watermark, if any.
+    fn first_unstable(&self, partition: &Readable) -> Option<Offset> {
+        if self.read_committed { partition.offsets().first_unstable() } else { None }
     }
 }
 
@@ -163,7 +167,7 @@ struct PartitionRead {
     in_file: Option<BatchSlice>,
     /// The topic's traffic metrics, or `None` if this is the metadata log or the partition's log was not read.
     traffic: Option<Arc<TopicTraffic>>,
-    /// The offset up to which the client may read: the high watermark for a consumer, the log end offset for a
+    /// The offset at which the client is caught up: the high watermark for a consumer, the log end offset for a
     /// follower.
     end: Offset,
 }
@@ -175,6 +179,14 @@ impl PartitionRead {
     fn has_only_empty_batches(&self) -> bool {
         let batches = self.data.records.as_deref().filter(|_| self.in_file.is_none()).unwrap_or_default();
         !batches.is_empty() && batch_headers(batches).all(|header| header.records_count == 0)
+    }
+
+    /// Returns the offset after the last batch, or `None` if there are no batches.
+    fn next_offset(&self) -> Option<Offset> {
+        match &self.in_file {
+            Some(slice) => Some(slice.next_offset),
+            None => batch_headers(self.data.records.as_deref()?).last().map(|last| last.next_offset()),
+        }
     }
 
     fn has_records(&self) -> bool {
@@ -219,7 +231,7 @@ async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (FetchResponse, 
         // As in Kafka, `min_bytes` is capped at the maximum response size.
         min_bytes: (request.min_bytes.max(0) as usize).min(max_response_bytes),
         deadline: Instant::now() + Duration::from_millis(request.max_wait_ms.max(0) as u64),
-        read_committed: request.isolation_level == READ_COMMITTED,
+        read_committed: request.isolation_level == READ_COMMITTED && follower.is_none(),
         by_topic_id: cx.version() >= FIRST_WITH_TOPIC_IDS,
         follower,
         is_debug_fetch: has_debug_replica_id(&request),
@@ -298,17 +310,6 @@ fn session_owner(cx: &Context<'_>) -> SessionOwner {
     (cx.origin.principal.clone(), cx.origin.listener)
 }
 
-/// Resolves topic IDs to names (Fetch v13+, KIP-516). Unknown IDs get an empty name. Repeated IDs share one allocation
-/// of the name.
-fn resolve_topic_names(image: &Image, request: &mut FetchRequest) {
-    let mut names = HashMap::new();
-    for topic in &mut request.topics {
-        let find =
-            || topics::find_by_id(image, topic.topic_id).map(|found| wire_name(found.name())).unwrap_or_default();
-        topic.topic = names.entry(topic.topic_id).or_insert_with(find).clone();
-    }
-}
-
 /// Reads the partitions, and waits for more data until `min_bytes` is reached, an immediate response is required, or
 /// the deadline passes.
 async fn read_min_bytes<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: &FetchParams) -> FetchResult<'a> {
@@ -318,7 +319,7 @@ async fn read_min_bytes<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: 
     while result.records.bytes < params.min_bytes
         && !result.urgent
         && targets.len() > 0
-        && !has_more_available(targets, &result)
+        && !has_more_available(targets, &result, params)
     {
         let deadline = result.throttled_until.map_or(deadline, |until| deadline.min(until));
         let (missing, meta) = ((params.min_bytes - result.records.bytes) as u64, result.meta);
@@ -340,15 +341,12 @@ async fn read_min_bytes<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: 
 
 /// Returns whether the result has records and more are available beyond a size limit or segment boundary. Waiting would
 /// not add to the response. Kafka also responds in this case, because it counts those bytes toward `min_bytes`.
-fn has_more_available(targets: &Targets, result: &FetchResult<'_>) -> bool {
+fn has_more_available(targets: &Targets, result: &FetchResult<'_>, params: &FetchParams) -> bool {
     let has_more = |(position, partition): &(u64, PartitionRead)| {
         let data = &partition.data;
-        let next = match &partition.in_file {
-            Some(slice) => Some(slice.next_offset),
-            None => batch_headers(data.records.as_deref().unwrap_or_default()).last().map(|last| last.next_offset()),
-        };
-        let next = next.or_else(|| Some(targets.get(*position)?.fetch_offset()));
-        next.is_some_and(|next| next < data.high_watermark)
+        let end = if params.read_committed { data.last_stable_offset } else { data.high_watermark };
+        let next = partition.next_offset().or_else(|| Some(targets.get(*position)?.fetch_offset()));
+        next.is_some_and(|next| next < end)
     };
     result.records.bytes > 0 && result.partitions.iter().any(has_more)
 }
@@ -487,6 +485,7 @@ impl<'a> FetchContext<'a> {
         time_slice: &mut TimeSlice,
     ) -> Result<PartitionRead, ErrorCode> {
         target.progress = Some(self.params.progress(partition));
+        target.first_unstable = self.params.first_unstable(partition);
         if let (Some(follower), Readable::Data(partition)) = (self.params.follower, partition) {
             let fetch = follower_fetch(follower, target);
             // A rejected position is checked again, so that a later fetch of the session cannot read past the error.
@@ -501,12 +500,17 @@ impl<'a> FetchContext<'a> {
             let data = data.with_preferred_read_replica(nearest);
             return Ok(PartitionRead { data, sent_offsets: None, in_file: None, traffic: None, end: Offset::MAX });
         }
-        let read = |from| read_one(self.cx, partition, target, from, self.params, remaining, is_first);
+        let read_records = |from| read_one(self.cx, partition, target, from, self.params, remaining, is_first);
+        let read = |from| match self.params.read_committed {
+            true => committed::read(self.cx, partition, from, &read_records),
+            false => read_records(from),
+        };
         let result = read(fetch_offset)?;
         if self.params.follower.is_none()
             && !self.params.is_debug_fetch
             && result.has_only_empty_batches()
             && let Some(offset) = partition.next_record(fetch_offset, time_slice, &*self.cx.broker.env.clock).await
+            && (!self.params.read_committed || offset < result.data.last_stable_offset)
         {
             return read(offset);
         }
@@ -534,7 +538,8 @@ fn read_one(
     // an error at the log end offset, because an empty response does not show that this replica lacks the records.
     let is_repair = params.is_node && params.is_debug_fetch;
     let end = if params.follower.is_some() || is_repair { offsets.log_end } else { offsets.high_watermark };
-    let sent_offsets = Some(LastSentOffsets { high_watermark: offsets.high_watermark, log_start: offsets.log_start });
+    let Offsets { high_watermark, last_stable, log_start, .. } = offsets;
+    let sent_offsets = Some(LastSentOffsets { high_watermark, last_stable, log_start });
     let last_valid = offsets.log_end - i64::from(is_repair);
     let is_out_of_range = !(offsets.log_start..=last_valid).contains(&fetch_offset);
     // Only the leader knows whether a position that a follower cannot serve is valid. The follower may be behind, or
@@ -566,17 +571,18 @@ fn read_one(
     }
     let limit = remaining.min(request.partition_max_bytes.max(0) as usize);
     let mut in_file = None;
-    if fetch_offset < end && (limit > 0 || is_first) {
+    let readable_end = if params.read_committed { last_stable } else { end };
+    if fetch_offset < readable_end && (limit > 0 || is_first) {
         let load_clean_offset = || match partition {
             Readable::Data(partition) if params.follower.is_some() => partition.clean_offset_for(from),
             _ => None,
         };
         let clean_before = load_clean_offset();
-        let slice = || partition.reader().slice(from, limit.min(MAX_PLACEHOLDER_BYTES), end);
+        let slice = || partition.reader().slice(from, limit.min(MAX_PLACEHOLDER_BYTES), readable_end);
         in_file = cx.broker.responses.is_zero_copy_enabled().then(slice).flatten();
         let records = match &in_file {
             Some(slice) => Ok(placeholder(slice.bytes.len)),
-            None => partition.reader().read(from, limit, is_first, end),
+            None => partition.reader().read(from, limit, is_first, readable_end),
         };
         data.records = Some(records.map_err(|e| read_error_code(cx, partition, target, params, &e))?);
         // The clean offset must describe the log from which the records were read, so the follower has to retry.
@@ -660,64 +666,11 @@ fn read_error_code(
     }
 }
 
-async fn find(cx: &Context<'_>, image: &Image, target: &Target, params: &FetchParams) -> Result<Readable, ErrorCode> {
-    let TargetKey { topic_id, topic, index } = &target.key;
-    let is_allowed = |name: &str| match (cx.access, params.follower) {
-        _ if params.is_node => true,
-        (_, Some(_)) => false,
-        // Without an authorizer, clients may read the metadata log only if no SCRAM user has ever been created. The log
-        // contains the SCRAM credentials, even of deleted users, and these allow offline password guessing.
-        (None, None) => name != topics::META || image.salt_secret().is_empty(),
-        (Some(access), None) if name == topics::META => access.authorize_cluster(Operation::ClusterAction),
-        (Some(access), None) => access.authorize_read(name),
-    };
-    let allowed = |name: &str| if is_allowed(name) { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed) };
-    let found = if params.by_topic_id {
-        let found = topics::find_by_id(image, *topic_id)
-            .map_err(|unknown| stale_topic_id_error(image, &target.name).unwrap_or(unknown))?;
-        allowed(found.name())?;
-        found
-    } else {
-        // Authorization is checked before the topic lookup, so that an unauthorized client cannot learn whether the
-        // topic exists.
-        allowed(topic)?;
-        topics::find_by_name(image, topic)?
-    };
-    let partitions = &cx.broker.partitions;
-    let readable = match &found {
-        topics::ResolvedTopic::Topic(topic) if params.is_debug_fetch => {
-            match partitions.open(topic, *index, Partitions::get_replica).await {
-                // A repair gets a final error, because this replica may be waiting for the same records.
-                Ok(replica) if partitions.may_lack_tombstones(image, &replica) => {
-                    Err(if params.is_node { ErrorCode::CorruptMessage } else { ErrorCode::NotLeaderOrFollower })
-                }
-                found => found.map(Readable::Data),
-            }
-        }
-        _ => {
-            let client_epoch = LeaderEpoch(target.request.current_leader_epoch).max(NO_EPOCH);
-            partitions.readable(image, &found, *index, params.read_from, client_epoch).await
-        }
-    };
-    readable.map_err(|e| topics::deleted_topic_error(e, false))
-}
-
-/// Returns Kafka's error for a topic ID that no longer exists: `INCONSISTENT_TOPIC_ID` if another topic has its `name`,
-/// otherwise `UNKNOWN_TOPIC_OR_PARTITION`. Returns `None` if the ID was never resolved to a name.
-fn stale_topic_id_error(image: &Image, name: &str) -> Option<ErrorCode> {
-    match image.topic(name) {
-        _ if name.is_empty() => None,
-        Some(_) => Some(ErrorCode::InconsistentTopicId),
-        None => Some(ErrorCode::UnknownTopicOrPartition),
-    }
-}
-
 fn partition_data(target: &Target, offsets: &Offsets, read_committed: bool) -> PartitionData {
     PartitionData::default()
         .with_partition_index(target.key.index.0)
         .with_high_watermark(offsets.high_watermark.0)
-        // Without transactions, the last stable offset equals the high watermark.
-        .with_last_stable_offset(offsets.high_watermark.0)
+        .with_last_stable_offset(offsets.last_stable.0)
         .with_log_start_offset(offsets.log_start.0)
         .with_aborted_transactions(read_committed.then(Vec::new))
         .with_preferred_read_replica(BrokerId::NONE)
@@ -727,6 +680,7 @@ fn partition_data(target: &Target, offsets: &Offsets, read_committed: bool) -> P
 fn error_read(target: &Target, error: ErrorCode) -> PartitionRead {
     let none = Offsets {
         high_watermark: Offset::UNKNOWN,
+        last_stable: Offset::UNKNOWN,
         log_start: Offset::UNKNOWN,
         log_end: Offset::UNKNOWN,
         leader_epoch: LeaderEpoch::UNKNOWN,

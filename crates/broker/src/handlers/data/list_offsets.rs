@@ -1,5 +1,6 @@
 //! Handler for ListOffsets (2), which returns the earliest offset, the latest offset, or the offset of the first record
-//! at or after a timestamp. Timestamp lookups are exact to the record.
+//! at or after a timestamp. Timestamp lookups are exact to the record. For a `read_committed` client, the log ends
+//! at the last stable offset.
 //!
 //! The offsets never go backward without an unclean leader election. A broker that may have an outdated offset returns
 //! a retriable error instead (KIP-207, decision 0047). The exception is a request with the debugging replica ID (-2),
@@ -16,8 +17,8 @@ use chronik_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use chronik_protocol::types::{DEBUGGING_CONSUMER, LeaderEpoch, Offset, PartitionId};
 use chronik_storage::{ReadError, TimestampedOffset};
 
-use super::Context;
 use super::leadership::{Leadership, confirmed_offsets};
+use super::{Context, READ_COMMITTED};
 use crate::handlers::prelude::*;
 use crate::log_limit::log_limited;
 use crate::partitions::{ListedOffsets, ReadFrom, Readable};
@@ -36,6 +37,14 @@ const LATEST_TIERED: i64 = -5;
 /// Requests the first offset that awaits upload to tiered storage (KIP-1023). The result is always -1.
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
+/// The offset at which the log ends for a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Bound {
+    LogEnd,
+    HighWatermark,
+    LastStable,
+}
+
 define_api! {
     ListOffsetsRequest => async handle;
     handled_by: PartitionLeader, listeners: BrokerOnly, scheduling: Sequential, reads: Local, throttling: Always,
@@ -53,7 +62,11 @@ async fn handle(cx: &Context<'_>, request: ListOffsetsRequest) -> ListOffsetsRes
             *topic_counts.entry(partition.partition_index).or_default() += 1;
         }
     }
-    let is_debug = request.replica_id == DEBUGGING_CONSUMER;
+    let bound = match request.isolation_level {
+        _ if request.replica_id == DEBUGGING_CONSUMER => Bound::LogEnd,
+        READ_COMMITTED => Bound::LastStable,
+        _ => Bound::HighWatermark,
+    };
     let (mut topics, mut leadership) = (Vec::with_capacity(request.topics.len()), None);
     for topic in &request.topics {
         let topic_counts = &counts[topic.name.as_str()];
@@ -63,7 +76,7 @@ async fn handle(cx: &Context<'_>, request: ListOffsetsRequest) -> ListOffsetsRes
             let response = match topic_counts.get(&index) {
                 // As in Kafka, every occurrence of a duplicated partition gets an error.
                 Some(2..) => Err(ErrorCode::InvalidRequest),
-                _ => look_up(cx, &image, &topic.name, partition, is_debug, &mut leadership).await,
+                _ => look_up(cx, &image, &topic.name, partition, bound, &mut leadership).await,
             };
             let response =
                 response.unwrap_or_else(|e| ListOffsetsPartitionResponse::default().with_error_code(e.code()));
@@ -80,10 +93,11 @@ async fn look_up(
     image: &Image,
     topic: &str,
     request: &ListOffsetsPartition,
-    is_debug: bool,
+    bound: Bound,
     leadership: &mut Option<Leadership>,
 ) -> Result<ListOffsetsPartitionResponse, ErrorCode> {
     let found = topics::find_by_name(image, topic)?;
+    let is_debug = bound == Bound::LogEnd;
     let from = if is_debug { ReadFrom::AnyReplica } else { ReadFrom::Leader };
     let partition = cx
         .broker
@@ -98,7 +112,12 @@ async fn look_up(
         // Every node serves its own copy of the metadata log, which must stay readable without a controller.
         Readable::Meta(meta) => ListedOffsets { offsets: meta.offsets, is_current: true },
     };
-    let end = if is_debug { offsets.log_end } else { offsets.high_watermark };
+    // The last stable offset follows from the log and the high watermark, so it is current if the high watermark is.
+    let (end, is_current) = match bound {
+        Bound::LogEnd => (offsets.log_end, is_current),
+        Bound::HighWatermark => (offsets.high_watermark, is_current),
+        Bound::LastStable => (offsets.last_stable.max(offsets.log_start), is_current && offsets.last_stable >= 0),
+    };
     let not_available = match cx.version() >= FIRST_WITH_OFFSET_NOT_AVAILABLE {
         true => ErrorCode::OffsetNotAvailable,
         false => ErrorCode::LeaderNotAvailable,

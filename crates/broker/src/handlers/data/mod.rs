@@ -27,6 +27,9 @@ use crate::partitions::{Partitions, ReplicationThrottle};
 use crate::reconciler::Reconciler;
 use crate::settings::LiveSettings;
 
+/// The isolation level of Fetch and ListOffsets that ends at the last stable offset.
+const READ_COMMITTED: i8 = 1;
+
 pub(crate) type Context<'a> = RequestContext<'a, Services>;
 
 /// The broker components that the handlers of data path APIs, such as Produce and Fetch, use.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
+use chronik_metadata::Image;
 use chronik_metadata::controller::AUDIT_TOPIC_ID;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::produce_request::TopicProduceData;
@@ -18,15 +19,18 @@ use chronik_replication::Acks;
 use tokio::sync::oneshot;
 use tokio::time::{Duration, Instant, timeout_at};
 
+use self::transaction::{PreparedTransaction, transactional_producer};
 use super::leadership::confirm_leadership;
 use super::{Context, current_leader};
 use crate::budget::OverBudget;
 use crate::handlers::prelude::*;
 use crate::handlers::text;
-use crate::partitions::{Partitions, ProduceError, produce_rules};
+use crate::partitions::{Partitions, ProduceError, ProducerChecks, produce_rules};
 use crate::quotas::QuotaType;
 use crate::time_slice::TimeSlice;
 use crate::topics::{self, ResolvedTopic};
+
+mod transaction;
 
 /// The first version that identifies topics by ID (KIP-516).
 const FIRST_WITH_TOPIC_IDS: i16 = 13;
@@ -50,6 +54,13 @@ enum ProduceReply {
     Close(String),
 }
 
+/// The parameters that apply to all batches of a request.
+struct AppendParams {
+    acks: Result<Acks, ErrorCode>,
+    deadline: Instant,
+    transaction: Option<PreparedTransaction>,
+}
+
 /// The response for one partition, and the conditions to wait for before it is sent.
 struct PendingPartition {
     response: PartitionProduceResponse,
@@ -71,7 +82,7 @@ type PendingTopic = (TopicProduceResponse, Vec<PendingPartition>);
 define_api! {
     ProduceRequest => async handle;
     handled_by: PartitionLeader, listeners: BrokerOnly, scheduling: Pipelined, reads: Local, throttling: Always,
-    permission: "WRITE on the topic", guard: guard,
+    permission: "WRITE on the topic; for transactional batches, also WRITE on the transactional ID", guard: guard,
     cost: |_, _| cost::DECIDED_BY_HANDLER, audit: None,
 }
 
@@ -85,7 +96,7 @@ async fn handle(cx: &Context<'_>, request: ProduceRequest) -> ProduceReply {
     };
     let (is_acks_zero, bytes) = (request.acks == 0, record_bytes(&request));
     let deadline = Instant::now() + Duration::from_millis(request.timeout_ms.max(0) as u64);
-    let topics = append_all(cx, request.topic_data, acks, deadline).await;
+    let topics = append_all(cx, request, acks, deadline).await;
     let needs_confirmation =
         topics.iter().flat_map(|(_, partitions)| partitions).any(|partition| partition.leadership.is_some());
     let confirmed = if needs_confirmation { Some(confirm_leadership(cx.broker).await) } else { None };
@@ -147,20 +158,21 @@ fn acks_zero_reply(responses: &[TopicProduceResponse]) -> ProduceReply {
 /// finishes.
 async fn append_all(
     cx: &Context<'_>,
-    topics: Vec<TopicProduceData>,
+    request: ProduceRequest,
     acks: Result<Acks, ErrorCode>,
     deadline: Instant,
 ) -> Vec<PendingTopic> {
     let image = cx.broker.controller.image();
-    let clock = &*cx.broker.env.clock;
+    let mut params = AppendParams { acks, deadline, transaction: None };
+    if request.transactional_id.is_some() && acks.is_ok() {
+        // The future is boxed so that it does not enlarge the future of every other request.
+        params.transaction = cx.in_order(Box::pin(transaction::prepare(cx, &image, &request))).await;
+    }
+    let (topics, clock) = (request.topic_data, &*cx.broker.env.clock);
     let mut appended: Vec<PendingTopic> = Vec::with_capacity(topics.len());
     let (mut time_slice, mut max_bytes) = (TimeSlice::start(clock), MAX_WORKER_BATCH_BYTES);
     for topic in topics {
-        let found = if cx.version() >= FIRST_WITH_TOPIC_IDS {
-            topics::find_by_id(&image, topic.topic_id)
-        } else {
-            topics::find_by_name(&image, &topic.name)
-        };
+        let found = find_topic(cx, &image, &topic);
         let mut partitions = Vec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
             cx.yield_if_expired(&mut time_slice, clock).await;
@@ -168,12 +180,12 @@ async fn append_all(
             let key = || BuildHasherDefault::<DefaultHasher>::new().hash_one((&topic.name, topic.topic_id, index));
             let mut pending = match cx.origin.sequence_gaps.take(key, &records) {
                 Some(error) => Err(reject(error, Some("the producer's previous batch was rejected".into()))),
-                None => append_partition(cx, &found, index, &records, acks, max_bytes, deadline).await,
+                None => append_partition(cx, &found, index, &records, &params, max_bytes).await,
             };
             if max_bytes < usize::MAX && pending.as_ref().is_err_and(|e| e.error == ErrorCode::MessageTooLarge) {
                 cx.offload(&cx.broker.env).await;
                 max_bytes = usize::MAX;
-                pending = append_partition(cx, &found, index, &records, acks, max_bytes, deadline).await;
+                pending = append_partition(cx, &found, index, &records, &params, max_bytes).await;
             }
             if let Err(rejection) = &pending
                 && RETRIABLE_ERRORS.contains(&rejection.error)
@@ -189,6 +201,18 @@ async fn append_all(
     appended
 }
 
+fn find_topic<'a>(
+    cx: &Context<'_>,
+    image: &'a Image,
+    topic: &TopicProduceData,
+) -> Result<ResolvedTopic<'a>, ErrorCode> {
+    if cx.version() >= FIRST_WITH_TOPIC_IDS {
+        topics::find_by_id(image, topic.topic_id)
+    } else {
+        topics::find_by_name(image, &topic.name)
+    }
+}
+
 /// Charges the state of one more producer ID on a partition of `topic` to the client's budget.
 fn admit_producer(cx: &Context<'_>, topic: &str) -> Result<(), OverBudget> {
     const PRODUCER_STATE_BYTES: u64 = 256;
@@ -202,11 +226,10 @@ async fn append_partition(
     found: &Result<ResolvedTopic<'_>, ErrorCode>,
     index: PartitionId,
     records: &Bytes,
-    acks: Result<Acks, ErrorCode>,
+    params: &AppendParams,
     max_decompressed_bytes: usize,
-    deadline: Instant,
 ) -> Result<PendingPartition, ProduceRejection> {
-    let acks = acks.map_err(|error| reject(error, None))?;
+    let acks = params.acks.map_err(|error| reject(error, None))?;
     let topic = match found {
         // Only cluster nodes may write to the audit topic. If an authorizer is configured, that was checked before this
         // handler; without one, every write is rejected here.
@@ -231,15 +254,23 @@ async fn append_partition(
     rules.timestamp_before_max_ms = rules.timestamp_before_max_ms.saturating_add(cx.broker.env.clock.uncertainty_ms());
     let size = records.len();
     let batch = validate::validate(records, &rules, now_ms).map_err(|e| invalid(&e))?;
-    if batch.header.is_transactional() {
-        return Err(reject(ErrorCode::InvalidTxnState, Some("no transaction is open for this producer".into())));
+    if batch.header.is_transactional() && topic.partition(index).is_none() {
+        // The partition was created after the transaction was prepared, so a failed verification would not be final.
+        return Err(reject(ErrorCode::UnknownTopicOrPartition, None));
     }
     let count = batch.header.records_count;
     let is_replicated = topic.partition(index).is_some_and(|state| state.replicas().len() > 1);
     let epoch = partition.offsets().leader_epoch;
     let admit = || admit_producer(cx, topic.name());
-    let appended =
-        cx.in_order(partitions.append(&partition, batch, acks, now_ms, deadline, &admit)).await.map_err(|e| {
+    let transaction = params.transaction.as_ref().map(|prepared| &prepared.transaction);
+    let checks = ProducerChecks { admit: &admit, transaction };
+    let appended = cx
+        .in_order(partitions.append(&partition, batch, acks, now_ms, params.deadline, checks))
+        .await
+        .map_err(|e| {
+            if let (ProduceError::Transaction(error), Some(prepared)) = (&e, &params.transaction) {
+                return prepared.rejection(error, cx.version());
+            }
             let is_unknown_topic_id =
                 e.code() == ErrorCode::UnknownTopicOrPartition && cx.version() >= FIRST_WITH_TOPIC_IDS;
             let rejection =
@@ -337,9 +368,17 @@ fn guard(mut request: ProduceRequest, access: &Arc<Access>) -> Guarded<ProduceRe
 }
 
 /// Removes the topics that the principal may not write to, or whose topic ID is unknown, and returns their error
-/// responses.
+/// responses. If the principal may not write to the transactional ID of a transactional batch, removes all topics.
 fn take_denied_topics(access: &Access, request: &mut ProduceRequest) -> Vec<TopicProduceResponse> {
+    let is_transaction_denied = request.transactional_id.as_ref().is_some_and(|id| {
+        let mut partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
+        partitions.any(|data| transactional_producer(data).is_some())
+            && !access.authorize_transactional_id(Operation::Write, id)
+    });
     let denied = take_denied_with_errors(&mut request.topic_data, |topic| {
+        if is_transaction_denied {
+            return Err(ErrorCode::TransactionalIdAuthorizationFailed);
+        }
         access.authorize_topic_by_name_or_id(Operation::Write, &topic.name, topic.topic_id)
     });
     let partition_error = |index, error| {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use chronik_config::FlushMode;
 use chronik_env::fs::is_resource_exhausted;
+use chronik_metadata::error::TransactionError;
 use chronik_protocol::batch::HEADER_LEN;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::fault_injection::{Fault, is_injected};
@@ -17,7 +18,7 @@ use tracing::{debug, error};
 
 use super::delayed_produces::AckResult;
 use super::role::Role;
-use super::{Partition, State};
+use super::{Partition, State, Transaction};
 use crate::budget::OverBudget;
 use crate::directory::Unwritable;
 
@@ -44,6 +45,12 @@ pub(crate) enum ProduceError {
     LargerThanSegment,
     #[error("{0}")]
     Sequence(SequenceError),
+    #[error("a transactional batch requires a transactional ID")]
+    NoTransactionalId,
+    #[error("{0}")]
+    Transaction(TransactionError),
+    #[error("the leader has not yet resolved an earlier transaction of this producer")]
+    UnexplainedTransaction,
     #[error("too many new producer IDs: {0}")]
     TooManyProducers(OverBudget),
     #[error("{0}")]
@@ -65,8 +72,11 @@ impl ProduceError {
             ProduceError::LargerThanSegment => ErrorCode::RecordListTooLarge,
             ProduceError::Sequence(SequenceError::OutOfOrder { .. }) => ErrorCode::OutOfOrderSequenceNumber,
             ProduceError::Sequence(SequenceError::StaleEpoch { .. }) => ErrorCode::InvalidProducerEpoch,
+            ProduceError::Sequence(SequenceError::OpenTransaction { .. }) => ErrorCode::InvalidTxnState,
+            ProduceError::NoTransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
+            ProduceError::Transaction(error) => error.code_for(false, false),
             ProduceError::TooManyProducers(_) => ErrorCode::PolicyViolation,
-            ProduceError::NotEnoughReplicas(_) => ErrorCode::NotEnoughReplicas,
+            ProduceError::NotEnoughReplicas(_) | ProduceError::UnexplainedTransaction => ErrorCode::NotEnoughReplicas,
             ProduceError::NotEnoughReplicasAfterAppend(_) => ErrorCode::NotEnoughReplicasAfterAppend,
         }
     }
@@ -78,6 +88,20 @@ impl From<Unwritable> for ProduceError {
             Unwritable::Failed => ProduceError::DirectoryFailed,
             Unwritable::LowSpace => ProduceError::LowSpace,
         }
+    }
+}
+
+/// The checks of a batch's producer that depend on the request. The default admits any producer and no transaction.
+#[derive(Clone, Copy)]
+pub(crate) struct ProducerChecks<'a> {
+    /// The function that is called if the batch would add a producer ID to the partition's state.
+    pub(crate) admit: &'a (dyn Fn() -> Result<(), OverBudget> + Sync),
+    pub(crate) transaction: Option<&'a Transaction>,
+}
+
+impl Default for ProducerChecks<'_> {
+    fn default() -> Self {
+        ProducerChecks { admit: &|| Ok(()), transaction: None }
     }
 }
 
@@ -116,13 +140,13 @@ impl State {
 
 impl Partition {
     /// Appends one validated batch without waiting for a flush or for replication. Await [`Appended::ack`] for the
-    /// acknowledgment. `admit_producer` is called if the batch would add a producer ID to the partition's state.
+    /// acknowledgment.
     pub(crate) fn append(
         self: &Arc<Self>,
         batch: ValidatedBatch,
         acks: Acks,
         now_ms: i64,
-        admit_producer: &dyn Fn() -> Result<(), OverBudget>,
+        checks: ProducerChecks<'_>,
     ) -> Result<Appended, ProduceError> {
         self.dir.health().check_writable()?;
         let mut state = self.state.lock();
@@ -135,16 +159,25 @@ impl Partition {
         if batch.header.has_producer_id() && state.repair.lacks_producer_state(&state.log) {
             return Err(ProduceError::Repairing);
         }
+        let mut is_version_2 = false;
+        if batch.header.is_transactional() {
+            // As in Kafka, a retry is recognized as a duplicate only if it passes the verification.
+            self.prepare_transactional_append(&mut state, &batch.header, checks.transaction, now_ms)?;
+            is_version_2 = checks.transaction.is_some_and(|transaction| transaction.is_version_2);
+        }
+        let sequence = match is_version_2 {
+            true => state.log.producers().check_version_2(&batch.header, now_ms),
+            false => state.log.producers().check(&batch.header, now_ms),
+        };
         let check_duplicates =
             !is_injected(Fault::ProducersUnknownToNewLeader) || state.log.latest_epoch() == leader_epoch;
         if check_duplicates
-            && let SequenceCheck::Duplicate { base_offset, timestamp } =
-                state.log.producers().check(&batch.header, now_ms).map_err(ProduceError::Sequence)?
+            && let SequenceCheck::Duplicate { base_offset, timestamp } = sequence.map_err(ProduceError::Sequence)?
         {
             return Ok(self.handle_duplicate(&mut state, base_offset, timestamp, &batch, acks));
         }
         if batch.header.has_producer_id() && state.log.producers().get(batch.header.producer_id).is_none() {
-            admit_producer().map_err(ProduceError::TooManyProducers)?;
+            (checks.admit)().map_err(ProduceError::TooManyProducers)?;
         }
         self.mark_unclean(&mut state)?;
         let mut header = batch.header;
@@ -153,16 +186,7 @@ impl Partition {
         if let Err(e) = state.log.append(&header, &batch.body, now_ms) {
             return Err(self.handle_append_error(&mut state, e));
         }
-        state.append_times.record(header.base_offset, now_ms);
-        let end = state.log.log_end_offset();
-        if let Role::Leader(leader) = &mut state.role {
-            leader.on_append(end);
-        }
-        self.record_append(&mut state, end, HEADER_LEN + batch.body.len());
-        if matches!(&state.role, Role::Leader(leader) if leader.followers().next().is_some()) {
-            // Followers are woken immediately, so that replication overlaps with the leader's fsync.
-            self.watches.notify();
-        }
+        let end = self.on_leader_append(&mut state, header.base_offset, HEADER_LEN + batch.body.len(), now_ms);
         let ack = self.schedule_ack(&mut state, end, acks);
         Ok(Appended {
             base_offset: header.base_offset,
@@ -170,6 +194,21 @@ impl Partition {
             log_start_offset: state.log.log_start_offset(),
             ack,
         })
+    }
+
+    /// Publishes a batch of `bytes` that the leader has written at `base_offset`, and returns the log end offset.
+    pub(super) fn on_leader_append(&self, state: &mut State, base_offset: Offset, bytes: usize, now_ms: i64) -> Offset {
+        state.append_times.record(base_offset, now_ms);
+        let end = state.log.log_end_offset();
+        if let Role::Leader(leader) = &mut state.role {
+            leader.on_append(end);
+        }
+        self.record_append(state, end, bytes);
+        if matches!(&state.role, Role::Leader(leader) if leader.followers().next().is_some()) {
+            // Followers are woken immediately, so that replication overlaps with the leader's fsync.
+            self.watches.notify();
+        }
+        end
     }
 
     /// Handles a retry of a batch that is already in the log. Returns the original offsets, and acknowledges the retry
@@ -188,7 +227,7 @@ impl Partition {
         Appended { base_offset, log_append_time_ms, log_start_offset: state.log.log_start_offset(), ack }
     }
 
-    fn schedule_ack(
+    pub(super) fn schedule_ack(
         self: &Arc<Self>,
         state: &mut State,
         end: Offset,

@@ -17,6 +17,7 @@ mod summary;
 mod sync;
 #[cfg(test)]
 mod tests;
+mod transactions;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -36,12 +37,14 @@ use self::delayed_produces::DelayedProduces;
 use self::repair::RepairState;
 use self::role::Role;
 use self::sync::SyncState;
+use self::transactions::{MarkerState, first_unstable};
 use crate::directory::{Checkpoints, DataDir};
 use crate::metrics::{LogMetrics, TopicTraffic};
 use crate::partitions::purgatory::Watches;
 
-pub(crate) use self::append::{Appended, ProduceError};
+pub(crate) use self::append::{Appended, ProduceError, ProducerChecks};
 pub(crate) use self::replication::{LeaderResponse, NextFetch};
+pub(crate) use self::transactions::{Transaction, WrittenMarkers};
 
 /// Iterates over the headers of consecutive record batches.
 pub(crate) fn batch_headers(mut batches: &[u8]) -> impl Iterator<Item = BatchHeader> {
@@ -56,9 +59,19 @@ pub(crate) fn batch_headers(mut batches: &[u8]) -> impl Iterator<Item = BatchHea
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Offsets {
     pub(crate) high_watermark: Offset,
+    /// The offset below which every transaction has a committed marker. It is at most the high watermark, and is -1
+    /// while a truncation or repair changes the transaction state.
+    pub(crate) last_stable: Offset,
     pub(crate) log_start: Offset,
     pub(crate) log_end: Offset,
     pub(crate) leader_epoch: LeaderEpoch,
+}
+
+impl Offsets {
+    /// Returns the last stable offset if a transaction keeps it below the high watermark.
+    pub(crate) fn first_unstable(&self) -> Option<Offset> {
+        (self.last_stable < self.high_watermark).then_some(self.last_stable)
+    }
 }
 
 /// The offsets of a leader, from which clients choose their positions.
@@ -80,6 +93,9 @@ pub(crate) struct Partition {
     reader: LogReader,
     state: Mutex<State>,
     high_watermark: AtomicOffset,
+    /// The last stable offset if it is below the high watermark, and otherwise [`Offset::MAX`]. It is stored before a
+    /// higher high watermark and loaded after it, so the lower of the two is always stable.
+    first_unstable: AtomicOffset,
     /// See [`Role::earlier_high_watermark_bound`]. It is stored before the leader epoch that it belongs to.
     earlier_high_watermark_bound: AtomicOffset,
     log_start: AtomicOffset,
@@ -129,6 +145,7 @@ struct State {
     /// it.
     uncommitted_appends: VecDeque<(Offset, u64)>,
     repair: RepairState,
+    markers: MarkerState,
     /// When this replica last prepared a fetch in the current leader epoch. After a recent fetch, the leader may be
     /// about to add the replica to the ISR.
     last_fetch_at: Option<Instant>,
@@ -166,6 +183,7 @@ impl Partition {
     ) -> Self {
         let PartitionParams { key, topic, opened_at, mut log, config, metadata, high_watermark } = params;
         let role = Role::new(node_id, metadata, &mut log, high_watermark, &config, now_ms);
+        log.advance_high_watermark(role.high_watermark());
         let repair = RepairState::new(&log);
         Partition {
             key,
@@ -177,6 +195,7 @@ impl Partition {
             checkpoints,
             reader: log.reader(),
             high_watermark: AtomicOffset::new(role.high_watermark()),
+            first_unstable: AtomicOffset::new(first_unstable(&log, role.high_watermark())),
             earlier_high_watermark_bound: AtomicOffset::new(role.earlier_high_watermark_bound()),
             log_start: AtomicOffset::new(log.log_start_offset()),
             committed_start: AtomicOffset::new(metadata.log_start_offset),
@@ -202,6 +221,7 @@ impl Partition {
                 cleaner: CleanerState::default(),
                 uncommitted_appends: VecDeque::new(),
                 repair,
+                markers: MarkerState::default(),
                 last_fetch_at: None,
                 last_follower_error: None,
             }),
@@ -275,6 +295,7 @@ impl Partition {
         let high_watermark = self.high_watermark.load(Ordering::Acquire);
         Offsets {
             high_watermark,
+            last_stable: high_watermark.min(self.first_unstable.load(Ordering::Acquire)),
             log_start: self.log_start.load(Ordering::Acquire),
             log_end: self.log_end.load(Ordering::Acquire),
             leader_epoch: LeaderEpoch(self.leader_epoch.load(Ordering::Acquire)),

@@ -164,7 +164,12 @@ impl Partition {
         if state.rejection.is_some() || self.mark_unclean(&mut state).is_err() {
             return None;
         }
+        if state.log.has_unreliable_transactions() || batch_headers(batches).any(|header| header.is_transactional()) {
+            self.withdraw_last_stable();
+            state.markers.checked_epoch = None;
+        }
         let repaired = state.log.repair(range, batches, now_ms);
+        self.publish_last_stable(&state);
         self.publish_completeness(&state);
         match repaired {
             Ok(fits) => Some(fits),

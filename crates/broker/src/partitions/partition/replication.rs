@@ -20,6 +20,7 @@ use tracing::{error, info, warn};
 
 use super::append_times::AppendTimes;
 use super::role::{Role, log_state};
+use super::transactions::MarkerState;
 use super::{Partition, State, batch_headers};
 
 /// The leader's Fetch response for one partition.
@@ -334,9 +335,15 @@ impl Partition {
         // The checkpoints are lowered first, because startup treats a log that ends below its recovery point as
         // corrupt.
         self.checkpoints.truncate(self.topic.as_str(), self.key.index, end).map_err(|e| e.to_string())?;
+        if end < state.role.high_watermark() {
+            self.withdraw_last_stable();
+        }
+        state.markers = MarkerState::default();
         if let Err(e) = change(&mut state.log) {
             if state.log.is_failed() {
                 self.fail(state, &e.to_string());
+            } else {
+                self.publish_last_stable(state);
             }
             return Err(e.to_string());
         }

@@ -42,6 +42,7 @@ impl Partition {
 
     pub(super) fn publish_log_start(&self, state: &State) {
         self.publish_completeness(state);
+        self.publish_last_stable(state);
         let log_start = state.log.log_start_offset();
         if self.log_start.swap(log_start, Ordering::AcqRel) != log_start {
             self.watches.notify();
@@ -56,7 +57,8 @@ impl Partition {
             return None;
         }
         let (topic_id, partition) = (self.key.topic_id, self.key.index);
-        let offset = state.log.start_after_retention(now_ms, state.role.high_watermark());
+        let end = state.role.high_watermark().min(state.markers.deletion_limit.unwrap_or(Offset::MAX));
+        let offset = state.log.start_after_retention(now_ms, end);
         let offset = offset
             .inspect_err(|e| error!(topic = %self.topic, %partition, "cannot apply retention to the log: {e}"))
             .ok()?;
@@ -106,6 +108,9 @@ impl Partition {
     fn delete_expired_segments(&self, state: &mut State, now_ms: i64, end: Offset) -> Result<RetentionResult, String> {
         // A node with a full disk cannot wait for the metadata, because it may be unable to store a new entry.
         let applies_limits = !state.has_other_replicas || (self.dir.health().is_full() && !self.has_corruption());
+        // For the same reason, it cannot wait until its markers are reported.
+        let end =
+            state.markers.deletion_limit.filter(|_| !self.dir.health().is_full()).map_or(end, |limit| end.min(limit));
         // Only `delete_below_start` deletes an active segment whose records were all deleted, so it runs first.
         let has_deleted_records = state.log.segments_below_start() > 0;
         let applies_limits = applies_limits && !has_deleted_records;
@@ -113,6 +118,10 @@ impl Partition {
             || applies_limits && state.log.is_retention_due(now_ms, end).map_err(|e| e.to_string())?
         {
             self.mark_unclean(state).map_err(|e| e.to_string())?;
+        }
+        if state.log.has_unreliable_transactions() {
+            // The next call may rebuild the transaction state.
+            self.withdraw_last_stable();
         }
         state.log.trim_memory(now_ms).map_err(|e| e.to_string())?;
         let deleted =

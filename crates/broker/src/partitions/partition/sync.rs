@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use tracing::{error, warn};
 
 use super::role::Role;
+use super::transactions::first_unstable;
 use super::{Partition, ProduceError, State};
 
 /// The state of a partition's fsync. Only one runs at a time, because the kernel may report a write error to only one
@@ -125,13 +126,15 @@ impl Partition {
     }
 
     /// Completes the produce requests that can be acknowledged. If `hwm_advanced` is set, also publishes the high
-    /// watermark and wakes waiting fetches.
+    /// watermark and the last stable offset, and wakes waiting fetches.
     pub(super) fn on_progress(&self, state: &mut State, hwm_advanced: bool) {
         if hwm_advanced {
             // The high watermark is published before producers are acknowledged, so that a client can read a record as
             // soon as it is acknowledged.
             let high_watermark = state.role.high_watermark();
             self.assert_can_publish(state, high_watermark);
+            state.log.advance_high_watermark(high_watermark);
+            self.first_unstable.store(first_unstable(&state.log, high_watermark), Ordering::Release);
             self.high_watermark.store(high_watermark, Ordering::Release);
             while let Some((_, bytes)) = state.uncommitted_appends.front().filter(|(end, _)| *end <= high_watermark) {
                 self.readable_bytes.store(*bytes, Ordering::Release);

@@ -31,6 +31,7 @@ use crate::directory::Checkpoints;
 use crate::partitions::purgatory::Waiter;
 
 mod compacted_segments;
+mod transactions;
 
 const DIR: &str = "/data";
 
@@ -163,7 +164,7 @@ impl Fixture {
         let bytes = builder.build().expect("the batch builds");
         let header = BatchHeader::parse(&bytes).expect("the batch header parses");
         let batch = ValidatedBatch { header, body: bytes.slice(HEADER_LEN..), log_append_time_ms: -1 };
-        self.partition.append(batch, Acks::All, 0, &|| Ok(()))
+        self.partition.append(batch, Acks::All, 0, ProducerChecks::default())
     }
 }
 
@@ -483,7 +484,13 @@ fn role_changes_keep_the_log_open() {
     assert!(partition.is_leader(), "metadata with an older leader epoch must be ignored");
     assert_eq!(
         partition.offsets(),
-        Offsets { high_watermark: Offset(1), log_start: Offset(0), log_end: Offset(1), leader_epoch: LeaderEpoch(2) }
+        Offsets {
+            high_watermark: Offset(1),
+            last_stable: Offset(1),
+            log_start: Offset(0),
+            log_end: Offset(1),
+            leader_epoch: LeaderEpoch(2)
+        }
     );
     let mut ack = fixture.append(1).ack.expect("the append waits for an fsync");
     fixture.syncs.run_one();
@@ -694,7 +701,13 @@ fn follower_behind_deleted_records_restarts_at_new_log_start() {
     partition.apply_metadata(BrokerId(1), &led_by(1, 2), 0);
     assert_eq!(
         partition.offsets(),
-        Offsets { high_watermark: Offset(5), log_start: Offset(5), log_end: Offset(5), leader_epoch: LeaderEpoch(2) }
+        Offsets {
+            high_watermark: Offset(5),
+            last_stable: Offset(5),
+            log_start: Offset(5),
+            log_end: Offset(5),
+            leader_epoch: LeaderEpoch(2)
+        }
     );
     assert_eq!(fixture.append(1).base_offset, 5);
 }

@@ -89,7 +89,11 @@ impl FetchContext<'_> {
             return u64::MAX;
         }
         let progress = self.params.progress(&partition);
+        let first_unstable = self.params.first_unstable(&partition);
         match (target.progress.replace(progress), &partition) {
+            // The number of bytes that have become stable is unknown.
+            _ if first_unstable != target.first_unstable => u64::MAX,
+            (Some(_), _) if first_unstable.is_some() => 0,
             (Some(before), Readable::Data(_)) => progress.saturating_sub(before),
             (Some(before), Readable::Meta(_)) if before == progress => 0,
             // The growth is unknown, so the partition must be reread: either its log was replaced since the last read,

@@ -25,13 +25,14 @@ pub(crate) struct TargetKey {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LastSentOffsets {
     pub(crate) high_watermark: Offset,
+    pub(crate) last_stable: Offset,
     pub(crate) log_start: Offset,
 }
 
 /// Placeholder for a partition's last sent offsets, used before the first response and after an error. It differs from
 /// any real offsets, so the partition is always included in the next response.
 pub(crate) const NO_OFFSETS_SENT: LastSentOffsets =
-    LastSentOffsets { high_watermark: Offset::UNKNOWN, log_start: Offset::UNKNOWN };
+    LastSentOffsets { high_watermark: Offset::UNKNOWN, last_stable: Offset::UNKNOWN, log_start: Offset::UNKNOWN };
 
 /// The fetch state of one partition.
 pub(crate) struct Target {
@@ -47,6 +48,8 @@ pub(crate) struct Target {
     /// The partition's running total of fetchable bytes when the waiting fetch last checked it. Growth since then
     /// counts toward `min_bytes`. `None` until the first check after the fetch starts watching the partition.
     pub(crate) progress: Option<u64>,
+    /// For a `read_committed` fetch, the last stable offset at the last read if it was below the high watermark.
+    pub(crate) first_unstable: Option<Offset>,
     /// Whether a request has listed this partition since it was last read. Only then does the leader update a
     /// follower's fetch position.
     pub(crate) is_in_request: bool,
@@ -224,6 +227,7 @@ fn requested_targets(request: &FetchRequest) -> impl Iterator<Item = Target> {
             last_sent: NO_OFFSETS_SENT,
             watch: None,
             progress: None,
+            first_unstable: None,
             is_in_request: true,
         })
     })

@@ -41,7 +41,11 @@ fn indexes(kind: &mut FetchKind) -> Vec<i32> {
 }
 
 fn sent_offsets(high_watermark: i64) -> LastSentOffsets {
-    LastSentOffsets { high_watermark: Offset(high_watermark), log_start: Offset(0) }
+    LastSentOffsets {
+        high_watermark: Offset(high_watermark),
+        last_stable: Offset(high_watermark),
+        log_start: Offset(0),
+    }
 }
 
 fn create_at(sessions: &FetchSessions, partitions: &[i32], now_ms: u64) -> i32 {

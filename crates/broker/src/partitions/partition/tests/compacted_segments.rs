@@ -15,7 +15,7 @@ fn append_key(fixture: &Fixture, key: u8) {
     assert_eq!(bytes.len(), BATCH_BYTES);
     let header = BatchHeader::parse(&bytes).expect("the batch header parses");
     let batch = ValidatedBatch { header, body: bytes.slice(HEADER_LEN..), log_append_time_ms: -1 };
-    fixture.partition.append(batch, Acks::All, 0, &|| Ok(())).expect("the append succeeds");
+    fixture.partition.append(batch, Acks::All, 0, ProducerChecks::default()).expect("the append succeeds");
 }
 
 /// Returns a flushed log with segments at the offsets 0, 3 and 6. Compaction removes only offset 0 from it.
