@@ -185,6 +185,16 @@ pub struct BrokerConfig {
     pub producer_id_expiration_ms: i64,
     /// `producer.state.max.bytes.per.principal`
     pub producer_budget_bytes: u64,
+    /// `transaction.max.timeout.ms`
+    pub transaction_max_timeout_ms: i32,
+    /// `transaction.state.max.bytes.per.principal`
+    pub transaction_budget_bytes: u64,
+    /// `transactional.id.expiration.ms`
+    pub transactional_id_expiration_ms: i64,
+    /// `transactional.id.max.count`
+    pub max_transactional_ids: u64,
+    /// `transactional.id.max.count.per.principal`
+    pub max_transactional_ids_per_principal: u64,
     /// Group coordinator settings.
     pub groups: GroupsConfig,
     /// Topics to create at startup if they do not exist (`KAFKA_CREATE_TOPICS`).
@@ -332,6 +342,11 @@ impl BrokerConfig {
             log_retention_check_interval_ms: get_u64(settings, "log.retention.check.interval.ms"),
             producer_budget_bytes: get_u64(settings, "producer.state.max.bytes.per.principal"),
             producer_id_expiration_ms: settings.long("producer.id.expiration.ms"),
+            transaction_max_timeout_ms: settings.int("transaction.max.timeout.ms"),
+            transaction_budget_bytes: get_u64(settings, "transaction.state.max.bytes.per.principal"),
+            transactional_id_expiration_ms: settings.int("transactional.id.expiration.ms").into(),
+            max_transactional_ids: get_u64(settings, "transactional.id.max.count"),
+            max_transactional_ids_per_principal: get_u64(settings, "transactional.id.max.count.per.principal"),
             groups: GroupsConfig::resolve(settings)?,
             initial_topics: Vec::new(),
             supported_feature_level: None,

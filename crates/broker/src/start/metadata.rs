@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_config::{BrokerConfig, HostPort};
+use chronik_coordinator::transaction::TransactionSettings;
 use chronik_env::Env;
 use chronik_metadata::Image;
 use chronik_metadata::controller::ControllerConfig;
@@ -283,7 +284,14 @@ pub(super) async fn open(
         initial_level: node.initial_level,
         expected_nodes: node.expected_nodes,
     };
-    let controller_options = ControllerOptions { rules, ..ControllerOptions::default() };
+    let transactions = TransactionSettings {
+        id_expiration_ms: config.transactional_id_expiration_ms,
+        max_ids: config.max_transactional_ids,
+        max_ids_per_owner: config.max_transactional_ids_per_principal,
+        max_bytes_per_owner: config.transaction_budget_bytes,
+        ..TransactionSettings::default()
+    };
+    let controller_options = ControllerOptions { rules, transactions, ..ControllerOptions::default() };
     let HostPort { host, port } = node.address.clone();
     let activate = Activate {
         node_id: node.node_id,

@@ -29,15 +29,17 @@ pub(super) const KEYS: &[Key] = &[
          partition gets `POLICY_VIOLATION`.").is(Extension),
     broker("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, Some("10000"),
         AtLeast(1), Low, ReadOnly,
-        "How often the coordinator checks for timed-out transactions to abort."),
+        "How often the coordinator checks for timed-out transactions. Chronik aborts each transaction when its \
+         timeout expires."),
     broker("transaction.max.timeout.ms", Int, Some("900000"), AtLeast(1), High, ReadOnly,
-        "Longest transaction timeout that a producer can request."),
+        "Longest transaction timeout that a producer can request. An open transaction blocks `read_committed` \
+         consumers of its partitions for up to its timeout. Flink requests one hour by default.").is(Supported),
     broker("transaction.partition.verification.enable", Boolean, Some("true"), Any, Low, ClusterWide,
         "Whether the broker verifies that a partition has been added to a transaction before it accepts \
-         transactional writes."),
+         transactional writes. Chronik always verifies this."),
     broker("transaction.remove.expired.transaction.cleanup.interval.ms", Int, Some("3600000"),
         AtLeast(1), Low, ReadOnly,
-        "How often expired transactional IDs are removed."),
+        "How often expired transactional IDs are removed. Chronik removes each ID when it expires."),
     broker("transaction.state.log.load.buffer.size", Int, Some("5242880"), AtLeast(1), High, ReadOnly,
         "Size of the read buffer for loading the `__transaction_state` topic."),
     broker("transaction.state.log.min.isr", Int, Some("2"), AtLeast(1), High, ReadOnly,
@@ -48,8 +50,22 @@ pub(super) const KEYS: &[Key] = &[
         "Replication factor of the `__transaction_state` topic."),
     broker("transaction.state.log.segment.bytes", Int, Some("104857600"), AtLeast(1), High, ReadOnly,
         "Segment size of the `__transaction_state` topic."),
+    broker("transaction.state.max.bytes.per.principal", Long, Some("134217728"), AtLeast(0), Low, ReadOnly,
+        "Maximum size of the unfinished transactions of the transactional IDs that one principal has created. Without \
+         authentication, the limit applies to each IP address. A partition counts as 32 bytes, and an offset as 96 \
+         bytes plus its metadata. At the limit, adding to a transaction fails with `POLICY_VIOLATION`. The active \
+         controller's value applies.").is(Extension),
     broker("transaction.two.phase.commit.enable", Boolean, Some("false"), Any, Low, ReadOnly,
         "Whether producers can participate in an external two-phase commit (KIP-939)."),
     broker("transactional.id.expiration.ms", Int, Some("604800000"), AtLeast(1), High, ReadOnly,
-        "How long the coordinator keeps an unused transactional ID."),
+        "How long the coordinator keeps an unused transactional ID. The active controller's value \
+         applies.").is(Supported),
+    broker("transactional.id.max.count", Long, Some("500000"), AtLeast(1), Low, ReadOnly,
+        "Maximum number of transactional IDs in the cluster. At the limit, a new ID evicts the least recently used ID \
+         that has no unfinished transaction, preferably one of the same principal. If there is none, InitProducerId \
+         fails with `POLICY_VIOLATION`. The active controller's value applies.").is(Extension),
+    broker("transactional.id.max.count.per.principal", Long, Some("100000"), AtLeast(1), Low, ReadOnly,
+        "Maximum number of transactional IDs that one principal has created. Without authentication, the limit applies \
+         to each IP address. At the limit, a new ID evicts the principal's least recently used ID that has no \
+         unfinished transaction. The active controller's value applies.").is(Extension),
 ];
