@@ -157,3 +157,11 @@ groups:
           description: >-
             Find them with `chronik node list` and start those that are offline. If a running broker stays fenced, check
             whether its disk is full or it cannot reach the controller (chronik_heartbeat_failures_total increases).
+      - alert: ChronikLongTransaction
+        expr: max by (job) (chronik_oldest_transaction_age_seconds) > 600
+        labels: {severity: warning}
+        annotations:
+          summary: "A transaction has been open for {{ $value | humanizeDuration }}"
+          description: >-
+            Consumers with isolation.level=read_committed cannot read past an open transaction. Find it with
+            `kafka-transactions.sh list`, and restart its producer or abort it.

@@ -32,6 +32,10 @@ pub struct QuorumMetrics {
     pub replaced_replicas: AtomicU64,
     /// The number of unclean leader elections that this node performed as the controller.
     pub unclean_elections: AtomicU64,
+    /// The number of transactions that this node committed as the controller.
+    pub transaction_commits: AtomicU64,
+    /// The number of transactions that this node aborted as the controller, except because a partition lost records.
+    pub transaction_aborts: AtomicU64,
     /// The number of this broker's heartbeats that received no response from a controller.
     pub unanswered_heartbeats: AtomicU64,
     /// The timer for the writes and fsyncs of this node's metadata log.

@@ -146,6 +146,12 @@ fn write_counters(text: &mut Exposition, metrics: &QuorumMetrics) {
          acknowledged records";
     text.family("chronik_unclean_leader_elections", MetricType::Counter, help)
         .sample(&[], metrics.unclean_elections.load(Ordering::Relaxed));
+    let help = "Number of transactions that this node committed as active controller";
+    text.family("chronik_transaction_commits", MetricType::Counter, help)
+        .sample(&[], metrics.transaction_commits.load(Ordering::Relaxed));
+    let help = "Number of transactions that this node aborted as active controller, on request or after a timeout";
+    text.family("chronik_transaction_aborts", MetricType::Counter, help)
+        .sample(&[], metrics.transaction_aborts.load(Ordering::Relaxed));
     text.family(
         "chronik_quorum_elections",
         MetricType::Counter,

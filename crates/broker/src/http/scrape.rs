@@ -161,6 +161,18 @@ fn render_chronik_metrics(broker: &MonitoredBroker, snapshot: &Snapshot) -> Stri
         "Number of committed offsets stored in the cluster metadata",
         image.committed_offset_count(),
     );
+    gauge("transactional_ids", "Number of transactional IDs in the cluster", image.transactional_id_count());
+    gauge(
+        "transactions_open",
+        "Number of open transactions in the cluster",
+        image.transaction_deadlines().count() as u64,
+    );
+    let age_ms = image.oldest_transaction_start_ms().map_or(0, |start_ms| broker.env.clock.wall_ms() - start_ms);
+    gauge(
+        "oldest_transaction_age_seconds",
+        "Age of the oldest open transaction in the cluster, or 0 if none is open",
+        age_ms.max(0) as u64 / 1_000,
+    );
     gauge(
         "metrics_omitted",
         "Number of partitions and committed offsets with metrics omitted from this scrape. A scrape is limited by \

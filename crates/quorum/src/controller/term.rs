@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use chronik_coordinator::transaction::{self, TransactionSettings};
@@ -187,6 +188,13 @@ impl ActiveController {
     }
 
     fn push(&mut self, records: Vec<Record>) {
+        for record in &records {
+            if let Record::EndTransaction(end) = record {
+                let metrics = self.log.metrics();
+                let count = if end.is_committed { &metrics.transaction_commits } else { &metrics.transaction_aborts };
+                count.fetch_add(1, Ordering::Relaxed);
+            }
+        }
         if !records.is_empty() {
             self.has_membership_change |= matches!(records[0], Record::QuorumMember(_));
             self.bytes += entry::encoded_len(&records);
