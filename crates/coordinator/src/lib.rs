@@ -57,6 +57,6 @@ pub use classic::{
 pub use consumer::{
     Assignment, AssignmentWithEpochs, AssignmentWork, Assignor, BrokerView, CommitScope, ConsumerGroup,
     ConsumerGroupError, ConsumerMemberSummary, ConsumerSettings, ConsumerState, ConsumerSummary, Heartbeat,
-    HeartbeatResult, MemberState, MemberTimeout, Migration, Pattern, TopicInfo, Topics,
+    HeartbeatResult, Matcher, MemberState, MemberTimeout, Migration, Pattern, TopicInfo, Topics,
 };
 pub use memory::Growth;

@@ -17,6 +17,7 @@ use crate::wire::text;
 pub(crate) const CLUSTER_DENIED: i16 = ErrorCode::ClusterAuthorizationFailed as i16;
 pub(crate) const GROUP_DENIED: i16 = ErrorCode::GroupAuthorizationFailed as i16;
 pub(crate) const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
+pub(crate) const TRANSACTIONAL_ID_DENIED: i16 = ErrorCode::TransactionalIdAuthorizationFailed as i16;
 
 /// The result of a guard. The error is the complete response to a request that is denied as a whole.
 pub(crate) type Guarded<R> = Result<Allowed<R>, <R as Request>::Response>;

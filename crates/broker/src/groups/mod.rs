@@ -336,7 +336,8 @@ impl Groups {
             return Err(LoadGroupError::NotCoordinator);
         }
         let stored = image.group(group_id);
-        if stored.is_none() && !create {
+        // A group that has only pending offsets is not stored, but it exists and can be deleted.
+        if stored.is_none() && !create && !image.has_pending_offsets(group_id) {
             return Err(LoadGroupError::NotFound);
         }
         let owner = stored.and_then(|stored| stored.membership_charge(group_id)).map(|(owner, _)| owner.into());

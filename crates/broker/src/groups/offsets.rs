@@ -5,9 +5,13 @@ use std::sync::Arc;
 
 use chronik_config::CommitAcks;
 use chronik_coordinator::{ClassicState, CommitScope};
-use chronik_metadata::error::GroupError;
+use chronik_metadata::error::{GroupError, TransactionError};
+use chronik_metadata::image::Producer;
 use chronik_metadata::record::TopicPartitions;
-use chronik_metadata::request::{CommitOffsets, DeleteOffsets, RemoveGroups, Request, Response};
+use chronik_metadata::request::{
+    CommitOffsets, DeleteOffsets, RemoveGroups, Request, Response, StageOffsets, TransactionOperation,
+    TransactionResult, TransactionVersion, Transactions,
+};
 use chronik_protocol::MAX_STRING_BYTES;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{Offset, PartitionId, TopicId};
@@ -137,6 +141,57 @@ impl Groups {
             Ok(other) => unreachable!("internal error: wrong response type for CommitOffsets: {other:?}"),
             Err(e) => Err(coordinator_error(&e)),
         }
+    }
+
+    /// Stores offsets as pending in a producer's transaction, and waits until they are durable.
+    ///
+    /// # Errors
+    ///
+    /// The outer error is that of the group coordinator, and the inner one that of the transaction coordinator.
+    pub(crate) async fn stage_offsets(
+        self: &Arc<Self>,
+        owner: &Owner,
+        committer: Committer<'_>,
+        transactional_id: &str,
+        producer: Producer,
+        version: TransactionVersion,
+        commit: CommitOffsets,
+    ) -> Result<TransactionResult, ErrorCode> {
+        let Committer { member_id, instance_id, generation, .. } = committer;
+        let CommitOffsets { group_id, topics, .. } = commit;
+        let budget_bytes = self.settings.config().groups.offsets_budget_bytes;
+        let queued = self.with_group(&group_id, generation < 0, |state, _, _| {
+            let checked = match &state.group {
+                AnyGroup::Classic(group) => group.check_transactional_commit(member_id, instance_id, generation),
+                AnyGroup::Consumer(group) => {
+                    let partitions =
+                        topics.iter().flat_map(|(id, offsets)| offsets.iter().map(move |new| (*id, new.partition)));
+                    group.check_transactional_commit(member_id, instance_id, generation, partitions)
+                }
+            };
+            let operation = TransactionOperation::StageOffsets(StageOffsets {
+                transactional_id: transactional_id.to_owned(),
+                producer,
+                version,
+                group_id: group_id.clone(),
+                topics,
+                broker_id: self.settings.node_id(),
+                since_offset: state.coordinator_offset,
+                budget: Some((String::from(&**owner), budget_bytes)),
+            });
+            // The write is queued under the group lock, and not batched with other operations, so that it precedes the
+            // next generation. Otherwise the partition's next owner could fetch an offset that is not yet unstable.
+            checked.map(|()| self.controller.queue(Request::Transactions(Transactions { operations: vec![operation] })))
+        });
+        let queued = queued.map_err(|load_error| load_error.error(ErrorCode::IllegalGeneration))??;
+        let result = match queued.await.map_err(|e| coordinator_error(&e))? {
+            Response::Transactions(mut results) => results.pop().ok_or(ErrorCode::CoordinatorNotAvailable)?,
+            other => unreachable!("internal error: wrong response type for Transactions: {other:?}"),
+        };
+        if let Err(TransactionError::Group(GroupError::OverBudget(needed_bytes))) = &result {
+            self.offsets_budget.reject(owner, &group_id, *needed_bytes, budget_bytes);
+        }
+        Ok(result)
     }
 
     /// Validates an OffsetFetch request. This broker must be the coordinator, and in a consumer group a request that
@@ -304,9 +359,11 @@ impl Groups {
                 let image = self.controller.image();
                 let stored = image.group(group_id)?;
                 let usage = state.group.offset_usage();
+                // The controller keeps an expired offset if its partition has a pending one.
                 let topics = offset_expiry::expired_offsets(&image, stored, &usage, now_ms, retention_ms);
                 if topics.is_empty() {
-                    return (stored.offsets().is_empty() && usage == OffsetUsage::Empty).then_some(None);
+                    let has_offsets = !stored.offsets().is_empty() || image.has_pending_offsets(group_id);
+                    return (!has_offsets && usage == OffsetUsage::Empty).then_some(None);
                 }
                 let committed_until_ms = topics.iter().map(|(until_ms, _)| *until_ms).max().unwrap_or(0);
                 let topics = topics.into_iter().map(|(_, topic)| topic).collect();

@@ -17,6 +17,7 @@ pub(crate) mod group;
 mod metering;
 mod operations;
 mod prelude;
+mod transaction;
 
 use chronik_metadata::request::{NewTopic, TopicDefaults};
 use chronik_protocol::StrBytes;

@@ -361,6 +361,27 @@ impl ClassicGroup {
         }
     }
 
+    /// Validates an offset commit in a transaction (KIP-447). Unlike in [`ClassicGroup::check_commit`], a producer
+    /// need not name a member, and may commit during a rebalance. The commit does not renew the member's session.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UNKNOWN_MEMBER_ID`, `FENCED_INSTANCE_ID` or `ILLEGAL_GENERATION` if the named member is not in the
+    /// current generation, and `COORDINATOR_NOT_AVAILABLE` if the group is dead.
+    pub fn check_transactional_commit(
+        &self,
+        member_id: &str,
+        instance_id: Option<&str>,
+        generation: i32,
+    ) -> Result<(), ErrorCode> {
+        match self.state {
+            ClassicState::Dead => Err(ErrorCode::CoordinatorNotAvailable),
+            ClassicState::Empty if generation < 0 => Ok(()),
+            _ if generation < 0 && member_id.is_empty() && instance_id.is_none() => Ok(()),
+            _ => self.check_member(member_id, instance_id, generation),
+        }
+    }
+
     fn renew_session(&mut self, now_ms: i64, member_id: &str) {
         if let Some(member) = self.members.get_mut(member_id) {
             member.renew_session(now_ms);

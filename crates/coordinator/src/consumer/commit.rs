@@ -44,6 +44,34 @@ impl ConsumerGroup {
         }
     }
 
+    /// Validates an offset commit for `partitions` in a transaction (KIP-447). A producer need not name a member.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UNKNOWN_MEMBER_ID` if the named member does not exist, `ILLEGAL_GENERATION` if it may not commit all of
+    /// the partitions in `epoch`, and `COORDINATOR_NOT_AVAILABLE` if the group is dead.
+    pub fn check_transactional_commit(
+        &self,
+        member_id: &str,
+        instance_id: Option<&str>,
+        epoch: i32,
+        mut partitions: impl Iterator<Item = (TopicId, PartitionId)>,
+    ) -> Result<(), ErrorCode> {
+        if !self.dead && epoch < 0 && member_id.is_empty() && instance_id.is_none() {
+            return Ok(());
+        }
+        let is_allowed = match self.check_commit(member_id, epoch, true) {
+            Ok(CommitScope::All) => true,
+            Ok(CommitScope::AssignedOnly(_)) => {
+                partitions.all(|(topic_id, partition)| self.is_assigned_since(member_id, epoch, topic_id, partition))
+            }
+            // Producers do not know this error code.
+            Err(ErrorCode::StaleMemberEpoch) => false,
+            Err(error) => return Err(error),
+        };
+        if is_allowed { Ok(()) } else { Err(ErrorCode::IllegalGeneration) }
+    }
+
     /// Returns whether the member still owns a partition that was assigned to it in `epoch` or earlier.
     pub fn is_assigned_since(&self, member_id: &str, epoch: i32, topic_id: TopicId, partition: PartitionId) -> bool {
         let assignment_epoch =

@@ -34,7 +34,7 @@ pub use describe::{ConsumerMemberSummary, ConsumerSummary};
 pub use heartbeat::{Heartbeat, HeartbeatResult, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 pub use member::MemberState;
 pub use migration::Migration;
-pub use pattern::Pattern;
+pub use pattern::{Matcher, Pattern};
 pub use target::AssignmentWork;
 pub use timers::MemberTimeout;
 pub use topics::{TopicInfo, Topics};

@@ -10,7 +10,7 @@ mod syntax;
 use chronik_protocol::error::ErrorCode;
 
 use super::ConsumerGroupError;
-pub(super) use matcher::Matcher;
+pub use matcher::Matcher;
 use syntax::Node;
 
 /// Maximum work to compile a pattern, in visited syntax nodes. It allows the longest possible list of topic names, and

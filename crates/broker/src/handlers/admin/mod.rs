@@ -17,7 +17,6 @@ mod describe_producers;
 mod elect_leaders;
 mod incremental_alter_configs;
 mod list_config_resources;
-mod list_transactions;
 mod partition_reassignments;
 mod unregister_broker;
 mod update_features;

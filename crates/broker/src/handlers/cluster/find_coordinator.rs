@@ -1,4 +1,5 @@
-//! Handler for FindCoordinator (10). Only group coordinators exist, because Chronik does not support transactions.
+//! Handler for FindCoordinator (10). Any broker accepts the requests for a transactional ID, so hashing the ID like a
+//! group ID only spreads the load.
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::find_coordinator_response::Coordinator;
@@ -9,7 +10,6 @@ use super::Context;
 use crate::handlers::prelude::*;
 use crate::handlers::text;
 use crate::lifecycle::NodeEndpoint;
-use crate::log_limit::log_limited;
 
 /// The first version that looks up multiple keys in one request (KIP-699).
 const FIRST_BATCHED: i16 = 4;
@@ -29,8 +29,10 @@ define_api! {
 fn handle(cx: &Context<'_>, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
     let image = cx.broker.controller.image();
     let brokers = match request.key_type {
-        GROUP => Ok(cx.broker.advertised.unfenced_brokers(&image, cx.origin)),
-        TRANSACTION => Err(reject_transactional_producer(cx)),
+        TRANSACTION if !image.supports_transactions() => {
+            Err((ErrorCode::CoordinatorNotAvailable, "transactions are not available until all nodes are upgraded"))
+        }
+        GROUP | TRANSACTION => Ok(cx.broker.advertised.unfenced_brokers(&image, cx.origin)),
         _ => Err((ErrorCode::InvalidRequest, "unknown coordinator key type")),
     };
     let find = |key: &str| -> CoordinatorLookup {
@@ -38,7 +40,7 @@ fn handle(cx: &Context<'_>, request: FindCoordinatorRequest) -> FindCoordinatorR
         let found = brokers.as_ref().map_err(|error| *error)?.iter().find(|node| Some(node.id) == chosen);
         found.cloned().ok_or((
             ErrorCode::CoordinatorNotAvailable,
-            "the group's coordinator is offline or has no endpoint for this listener",
+            "the coordinator is offline or has no endpoint for this listener",
         ))
     };
     if cx.version() < FIRST_BATCHED {
@@ -72,21 +74,6 @@ fn handle(cx: &Context<'_>, request: FindCoordinatorRequest) -> FindCoordinatorR
         }
     });
     FindCoordinatorResponse::default().with_coordinators(coordinators.collect())
-}
-
-/// Logs a transaction coordinator lookup and returns an error that the producer treats as fatal. With other errors it
-/// would retry until its timeout expires.
-fn reject_transactional_producer(cx: &Context<'_>) -> (ErrorCode, &'static str) {
-    log_limited!(cx.broker.env.log_limiter, warn, cx.origin.peer.ip(),
-        peer = %cx.origin.peer, client_id = cx.header.client_id.as_deref().unwrap_or_default(),
-        "rejected transactional producer: Chronik does not support transactions");
-    // librdkafka uses the older versions and treats only `TRANSACTIONAL_ID_AUTHORIZATION_FAILED` as fatal. The Java
-    // producer shows the broker's message only for `INVALID_REQUEST`.
-    let error = match cx.version() {
-        ..FIRST_BATCHED => ErrorCode::TransactionalIdAuthorizationFailed,
-        _ => ErrorCode::InvalidRequest,
-    };
-    (error, "this broker does not support transactions")
 }
 
 fn guard(mut request: FindCoordinatorRequest, access: &Arc<Access>) -> Guarded<FindCoordinatorRequest> {

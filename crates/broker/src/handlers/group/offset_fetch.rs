@@ -1,12 +1,13 @@
 //! Handler for OffsetFetch (9), which returns the committed offsets of one group or, from v8, several groups. A
-//! partition without a committed offset is reported as -1.
+//! partition without a committed offset is reported as -1. If the request requires stable offsets, a partition with
+//! an offset in an open transaction gets `UNSTABLE_OFFSET_COMMIT` (KIP-447).
 //!
 //! The response includes every offset that any coordinator stored before the request arrived (decision 0047).
 
 use std::collections::{HashMap, HashSet};
 
 use chronik_metadata::Image;
-use chronik_metadata::image::{CommittedOffset, Group};
+use chronik_metadata::image::CommittedOffset;
 use chronik_protocol::StrBytes;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::fault_injection::{Fault, is_injected};
@@ -18,7 +19,7 @@ use chronik_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseTopics,
 };
 use chronik_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, TopicName};
-use chronik_protocol::types::{PartitionId, TopicId};
+use chronik_protocol::types::{PartitionId, PartitionKey, TopicId};
 
 use super::Context;
 use crate::handlers::prelude::*;
@@ -34,8 +35,8 @@ const FIRST_WITH_TOPIC_IDS: i16 = 10;
 /// A topic as the request identifies it. The ID is nil if the topic is identified by name.
 type RequestedTopic = (TopicName, TopicId);
 
-/// A partition index and its committed offset, if any.
-type FetchedOffset<'a> = (PartitionId, Option<&'a CommittedOffset>);
+/// A partition index, its committed offset, if any, and its error code.
+type FetchedOffset<'a> = (PartitionId, Option<&'a CommittedOffset>, ErrorCode);
 
 define_api! {
     OffsetFetchRequest => async handle;
@@ -47,27 +48,28 @@ define_api! {
 async fn handle(cx: &Context<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
     let confirmed = confirm_image(cx).await;
     let image = cx.broker.controller.image();
+    let require_stable = request.require_stable;
     if cx.version() >= FIRST_BATCHED {
         let mut seen = HashSet::new();
         // Duplicate groups and partitions are reported only once, so that a small request cannot produce a huge
         // response.
         let distinct_groups = request.groups.into_iter().filter(|requested| seen.insert(requested.group_id.clone()));
-        let groups = distinct_groups.map(|requested| fetch_group(cx, confirmed, &image, requested));
+        let groups = distinct_groups.map(|requested| fetch_group(cx, confirmed, &image, requested, require_stable));
         return OffsetFetchResponse::default().with_groups(groups.collect());
     }
     if let Err(error) = confirmed.and_then(|()| cx.broker.groups.check_fetch(&request.group_id, None, -1)) {
         return error_response(request, cx.version(), error);
     }
-    let group = image.group(&request.group_id);
     let to_requested = |topic: OffsetFetchRequestTopic| ((topic.name, TopicId::nil()), topic.partition_indexes);
     let requested = request.topics.map(|topics| topics.into_iter().map(to_requested));
-    let topics = find(&image, group, requested).into_iter().map(|((name, _), offsets)| {
-        let partitions = offsets.into_iter().map(|(index, committed)| {
+    let topics = find(&image, &request.group_id, requested, require_stable).into_iter().map(|((name, _), offsets)| {
+        let partitions = offsets.into_iter().map(|(index, committed, error)| {
             OffsetFetchResponsePartition::default()
                 .with_partition_index(index.0)
                 .with_committed_offset(committed.map_or(-1, |committed| committed.offset.0))
                 .with_committed_leader_epoch(committed.map_or(-1, |committed| committed.leader_epoch.0))
                 .with_metadata(Some(offset_metadata(committed)))
+                .with_error_code(error.code())
         });
         OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions.collect())
     });
@@ -108,50 +110,61 @@ fn fetch_group(
     confirmed: Result<(), ErrorCode>,
     image: &Image,
     requested: OffsetFetchRequestGroup,
+    require_stable: bool,
 ) -> OffsetFetchResponseGroup {
     let member_id = requested.member_id.as_deref();
     let check = |()| cx.broker.groups.check_fetch(&requested.group_id, member_id, requested.member_epoch);
     if let Err(error) = confirmed.and_then(check) {
         return OffsetFetchResponseGroup::default().with_group_id(requested.group_id).with_error_code(error.code());
     }
-    let group = image.group(&requested.group_id);
     let to_requested = |topic: OffsetFetchRequestTopics| ((topic.name, topic.topic_id), topic.partition_indexes);
     let topics = requested.topics.map(|topics| topics.into_iter().map(to_requested));
-    let topics = find(image, group, topics).into_iter().map(|((name, topic_id), offsets)| {
-        let is_unknown = cx.version() >= FIRST_WITH_TOPIC_IDS && image.topic_by_id(topic_id).is_none();
-        let error = if is_unknown { ErrorCode::UnknownTopicId } else { ErrorCode::None };
-        let partitions = offsets.into_iter().map(|(index, committed)| {
-            OffsetFetchResponsePartitions::default()
-                .with_partition_index(index.0)
-                .with_committed_offset(committed.map_or(-1, |committed| committed.offset.0))
-                .with_committed_leader_epoch(committed.map_or(-1, |committed| committed.leader_epoch.0))
-                .with_metadata(Some(offset_metadata(committed)))
-                .with_error_code(error.code())
+    let topics =
+        find(image, &requested.group_id, topics, require_stable).into_iter().map(|((name, topic_id), offsets)| {
+            let is_unknown = cx.version() >= FIRST_WITH_TOPIC_IDS && image.topic_by_id(topic_id).is_none();
+            let partitions = offsets.into_iter().map(|(index, committed, error)| {
+                let error = if is_unknown { ErrorCode::UnknownTopicId } else { error };
+                OffsetFetchResponsePartitions::default()
+                    .with_partition_index(index.0)
+                    .with_committed_offset(committed.map_or(-1, |committed| committed.offset.0))
+                    .with_committed_leader_epoch(committed.map_or(-1, |committed| committed.leader_epoch.0))
+                    .with_metadata(Some(offset_metadata(committed)))
+                    .with_error_code(error.code())
+            });
+            OffsetFetchResponseTopics::default()
+                .with_name(name)
+                .with_topic_id(topic_id)
+                .with_partitions(partitions.collect())
         });
-        OffsetFetchResponseTopics::default()
-            .with_name(name)
-            .with_topic_id(topic_id)
-            .with_partitions(partitions.collect())
-    });
-    OffsetFetchResponseGroup::default().with_group_id(requested.group_id).with_topics(topics.collect())
+    OffsetFetchResponseGroup::default().with_topics(topics.collect()).with_group_id(requested.group_id)
 }
 
 /// Returns the committed offsets of the requested partitions, or all of the group's offsets if `requested` is `None`.
 fn find<'a>(
-    image: &Image,
-    group: Option<&'a Group>,
+    image: &'a Image,
+    group_id: &str,
     requested: Option<impl Iterator<Item = (RequestedTopic, Vec<i32>)>>,
+    require_stable: bool,
 ) -> Vec<(RequestedTopic, Vec<FetchedOffset<'a>>)> {
+    let group = image.group(group_id);
+    let checks_pending = require_stable && image.has_pending_offsets(group_id);
+    let fetched = |topic_id: TopicId, index: PartitionId, committed: Option<&'a CommittedOffset>| {
+        let is_unstable = checks_pending && image.has_pending_offset(group_id, PartitionKey { topic_id, index });
+        if is_unstable { (index, None, ErrorCode::UnstableOffsetCommit) } else { (index, committed, ErrorCode::None) }
+    };
     let mut seen = HashMap::<_, HashSet<_>>::new();
     match requested {
         Some(requested) => requested
             .map(|(topic, indexes)| {
                 let (name, id) = &topic;
                 let metadata = if id.is_nil() { image.topic(name) } else { image.topic_by_id(*id) };
-                let offset_of = |index| group.and_then(|group| group.offset(metadata?.id, index));
+                let offset_of = |index: PartitionId| match metadata {
+                    Some(topic) => fetched(topic.id, index, group.and_then(|group| group.offset(topic.id, index))),
+                    None => (index, None, ErrorCode::None),
+                };
                 let seen = seen.entry(topic.clone()).or_default();
                 let distinct_indexes = indexes.into_iter().map(PartitionId).filter(|index| seen.insert(*index));
-                let offsets = distinct_indexes.map(|index| (index, offset_of(index))).collect();
+                let offsets = distinct_indexes.map(offset_of).collect();
                 (topic, offsets)
             })
             .collect(),
@@ -164,7 +177,10 @@ fn find<'a>(
                 let topic = image.topic_by_id(topic_offsets[0].topic_id)?;
                 Some((
                     (wire_name(topic.name()), topic.id),
-                    topic_offsets.iter().map(|committed| (committed.partition, Some(*committed))).collect(),
+                    topic_offsets
+                        .iter()
+                        .map(|committed| fetched(topic.id, committed.partition, Some(*committed)))
+                        .collect(),
                 ))
             })
             .collect(),

@@ -24,7 +24,8 @@ type Position = (Side, Rc<[StateId]>);
 type Transitions = [Option<u16>; END as usize + 1];
 
 /// The state of matching one pattern against many names.
-pub(in crate::consumer) struct Matcher<'a> {
+#[derive(Debug)]
+pub struct Matcher<'a> {
     pattern: &'a Pattern,
     states: Vec<(Position, Transitions)>,
     indexes: BTreeMap<Position, u16>,
@@ -36,6 +37,7 @@ pub(in crate::consumer) struct Matcher<'a> {
 }
 
 impl<'a> Matcher<'a> {
+    /// Creates a matcher with an empty cache and a new work limit.
     pub fn new(pattern: &'a Pattern) -> Self {
         let (states, indexes, visited) = (Vec::new(), BTreeMap::new(), vec![0; pattern.states.len()]);
         Matcher { pattern, states, indexes, cache_bytes: 0, visited, transitions: 0, steps_left: BASE_STEPS }
@@ -99,7 +101,7 @@ impl<'a> Matcher<'a> {
         *self.indexes.entry(position).or_insert_with_key(|position| {
             self.cache_bytes += size_of::<Transitions>() + size_of_val(&*position.1);
             self.states.push((position.clone(), [None; _]));
-            // The cache holds about 8,000 states, and a topic name adds at most 250 before the next check of its size.
+            // The cache holds about 8,000 states, and a name adds at most 32,768 before the next check of its size.
             (self.states.len() - 1) as u16
         })
     }
