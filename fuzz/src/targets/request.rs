@@ -192,7 +192,26 @@ fn requests() -> Vec<RequestBody> {
     bodies.extend(topics());
     bodies.extend(offsets_and_configs());
     bodies.extend(groups());
+    bodies.extend(transactions());
     bodies
+}
+
+fn transactions() -> Vec<RequestBody> {
+    let topics = || vec![add_partitions_to_txn_request::AddPartitionsToTxnTopic::default().with_partitions(vec![1, 2])];
+    let transaction = add_partitions_to_txn_request::AddPartitionsToTxnTransaction::default().with_topics(topics());
+    let marker = write_txn_markers_request::WritableTxnMarker::default().with_topics(vec![Default::default()]);
+    let offsets =
+        txn_offset_commit_request::TxnOffsetCommitRequestTopic::default().with_partitions(vec![Default::default()]);
+    let ids = vec![TransactionalId(text("t"))];
+    vec![
+        RequestBody::AddPartitionsToTxn(AddPartitionsToTxnRequest::default().with_v3_and_below_topics(topics())),
+        RequestBody::AddPartitionsToTxn(AddPartitionsToTxnRequest::default().with_transactions(vec![transaction])),
+        RequestBody::AddOffsetsToTxn(AddOffsetsToTxnRequest::default()),
+        RequestBody::EndTxn(EndTxnRequest::default()),
+        RequestBody::WriteTxnMarkers(WriteTxnMarkersRequest::default().with_markers(vec![marker])),
+        RequestBody::TxnOffsetCommit(TxnOffsetCommitRequest::default().with_topics(vec![offsets])),
+        RequestBody::DescribeTransactions(DescribeTransactionsRequest::default().with_transactional_ids(ids)),
+    ]
 }
 
 /// Returns Produce and Fetch requests that identify topics by name (older versions) and by ID (newer versions).

@@ -301,11 +301,11 @@ fn security_cases() -> Vec<Case> {
 
 fn transaction_cases() -> Vec<Case> {
     const TRANSACTION: i8 = 1;
-    let finding = |version, error| {
+    let finding = |version| {
         let body = find_coordinator(version, TRANSACTION, &["wire"]);
         let name = format!("FindCoordinator v{version} for a transactional ID");
-        call(name, FIND_COORDINATOR, version, &body, code(error))
-            .kafka_expects(Expected::AnyResponse, "Kafka supports transactions")
+        call(name, FIND_COORDINATOR, version, &body, code(NONE))
+            .kafka_expects(Expected::AnyResponse, "Kafka must first create `__transaction_state`")
     };
     let unknown_key_type = find_coordinator(4, 9, &["wire"]);
     let unclosed = list_transactions(2, &[], Some("("));
@@ -315,8 +315,8 @@ fn transaction_cases() -> Vec<Case> {
         expect_eq("the response", responses::list_transactions(2, &response)?, (NONE, vec!["Gone".to_owned()]))
     });
     vec![
-        finding(2, TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
-        finding(4, INVALID_REQUEST),
+        finding(2),
+        finding(4),
         call("FindCoordinator with key type 9", FIND_COORDINATOR, 4, &unknown_key_type, code(INVALID_REQUEST)),
         call(
             "ListTransactions with an invalid regular expression",

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use crate::protocol::transactions;
 use crate::support::batch::Batch;
 use crate::support::broker::Broker;
 use crate::support::conn::{Conn, WireError};
@@ -87,7 +88,7 @@ impl User {
 
     /// Repeats a request until the response satisfies `is_done`. Apache Kafka applies a change on its brokers shortly
     /// after responding.
-    fn call_until<R: Request + Clone>(
+    pub fn call_until<R: Request + Clone>(
         &mut self,
         version: i16,
         request: R,
@@ -315,6 +316,11 @@ fn call_api(user: &mut User, api: i16, version: i16, id: Uuid) -> ErrorSet {
             let entry = offset_for_leader_epoch_request::OffsetForLeaderTopic::default().with_topic(name());
             send!(OffsetForLeaderEpochRequest::default().with_topics(vec![entry.with_partitions(vec![partition])]))
         }
+        24 => send!(transactions::add_partition(version, NAME, (0, 0))),
+        25 => send!(transactions::add_group(NAME, (0, 0))),
+        26 => send!(transactions::end_txn(NAME, (0, 0), true)),
+        27 => send!(transactions::write_marker("none", (0, 0), false)),
+        28 => send!(transactions::commit_offset(NAME, (0, 0), 1)),
         29 => send!(all_acls()),
         30 => {
             let acl = create_acls_request::AclCreation::default().with_resource_type(TOPIC);
@@ -408,6 +414,7 @@ fn call_api(user: &mut User, api: i16, version: i16, id: Uuid) -> ErrorSet {
             send!(DescribeProducersRequest::default().with_topics(vec![entry.with_partition_indexes(vec![0])]))
         }
         64 => send!(UnregisterBrokerRequest::default().with_broker_id(BrokerId(99))),
+        65 => send!(transactions::describe(NAME)),
         66 => send!(ListTransactionsRequest::default()),
         68 => {
             let request = ConsumerGroupHeartbeatRequest::default().with_group_id(group(NAME));
@@ -452,6 +459,7 @@ fn expected(api: i16, version: i16) -> [&'static [i16]; 4] {
     const G: &[i16] = &[GROUP_AUTHORIZATION_FAILED];
     const C: &[i16] = &[CLUSTER_AUTHORIZATION_FAILED];
     const D: &[i16] = &[DELEGATION_TOKEN_AUTHORIZATION_FAILED];
+    const X: &[i16] = &[TRANSACTIONAL_ID_AUTHORIZATION_FAILED];
     const TC: &[i16] = &[TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED];
     match api {
         0 => [T, T, OK, OK],
@@ -464,6 +472,9 @@ fn expected(api: i16, version: i16) -> [&'static [i16]; 4] {
         18 | 60 | 66 => [OK; 4],
         19..=21 | 33 | 37 | 44 => [T, T, T, OK],
         22 => [C, C, OK, OK],
+        24 if version >= 4 => [C, C, C, &[INVALID_PRODUCER_ID_MAPPING]],
+        24..=26 | 28 => [X, X, X, &[INVALID_PRODUCER_ID_MAPPING]],
+        27 => [C, C, C, &[UNKNOWN_TOPIC_OR_PARTITION]],
         29 | 48 => [C, C, C, REVEALED],
         30 | 31 | 46 | 49 | 50 | 51 | 55 => [C, C, C, OK],
         32 => [TC, TC, TC, OK],
@@ -480,6 +491,7 @@ fn expected(api: i16, version: i16) -> [&'static [i16]; 4] {
         57 => [C, C, C, &[INVALID_UPDATE_VERSION]],
         61 => [T, OK, T, OK],
         64 => [C, C, C, &[BROKER_ID_NOT_REGISTERED]],
+        65 => [X, X, X, &[TRANSACTIONAL_ID_NOT_FOUND]],
         68 | 69 => [G, &[GROUP_ID_NOT_FOUND], G, &[GROUP_ID_NOT_FOUND]],
         74 if version == 0 => [C, C, C, OK],
         74 => [C, C, C, REVEALED],

@@ -52,10 +52,10 @@ fn describe_quorum_describes_the_metadata_log_once() {
 }
 
 #[test]
-fn list_transactions_does_not_compile_its_pattern() {
+fn list_transactions_rejects_a_pattern_that_is_too_large_to_compile() {
     with_client(|client| {
-        // This pattern is valid, but is too large to compile.
         let request = ListTransactionsRequest::default().with_transactional_id_pattern(Some(text("(a{1000}){9000}")));
-        assert_eq!(client.call(2, request).expect("request should get a response").error_code, 0);
+        let response = client.call(2, request).expect("request should get a response");
+        assert_eq!(response.error_code, ErrorCode::InvalidRegularExpression.code());
     });
 }

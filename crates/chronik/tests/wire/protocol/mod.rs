@@ -16,5 +16,6 @@ mod offsets;
 mod produce;
 mod quotas;
 mod topics;
+mod transactions;
 mod trust;
 mod versions;

@@ -158,6 +158,21 @@ impl Broker {
         Ok(broker)
     }
 
+    /// Kills the process and starts it again on the same data directory, with default settings. It has no effect on an
+    /// external broker.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StartError`] if the process cannot be started or does not become ready.
+    pub fn kill_and_restart(&mut self) -> Result<(), StartError> {
+        let Some(Process { mut child, http, temp_dir }) = self.process.take() else { return Ok(()) };
+        child.kill()?;
+        child.wait()?;
+        let command = start_command(&temp_dir.join("data"), self.address, http);
+        *self = Broker::run(command, temp_dir, self.address, http)?;
+        Ok(())
+    }
+
     fn wait_ready(&mut self, http: SocketAddr) -> Result<(), StartError> {
         let deadline = Instant::now() + READY_TIMEOUT;
         while !is_ready(http) {

@@ -66,6 +66,8 @@ pub const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 pub const INVALID_PRODUCER_EPOCH: i16 = 47;
 /// The operation is not valid in the transaction's state.
 pub const INVALID_TXN_STATE: i16 = 48;
+/// The producer ID is not assigned to the transactional ID.
+pub const INVALID_PRODUCER_ID_MAPPING: i16 = 49;
 /// The principal is not authorized for the transactional ID.
 pub const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
 /// No authorizer is configured.
@@ -108,6 +110,8 @@ pub const UNKNOWN_TOPIC_ID: i16 = 100;
 pub const BROKER_ID_NOT_REGISTERED: i16 = 102;
 /// The topic ID in the request differs from the log's.
 pub const INCONSISTENT_TOPIC_ID: i16 = 103;
+/// The transactional ID does not exist.
+pub const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
 /// The request was sent to the wrong type of endpoint.
 pub const MISMATCHED_ENDPOINT_TYPE: i16 = 114;
 /// The endpoint type is not supported.

@@ -43,6 +43,8 @@ fn every_api_responds_in_every_advertised_version() {
             OffsetDeleteRequest OffsetFetchRequest OffsetForLeaderEpochRequest SaslAuthenticateRequest SaslHandshakeRequest
             SyncGroupRequest UnregisterBrokerRequest
             UpdateFeaturesRequest
+            AddOffsetsToTxnRequest AddPartitionsToTxnRequest DescribeTransactionsRequest EndTxnRequest
+            TxnOffsetCommitRequest WriteTxnMarkersRequest
         );
         // The default Produce request has `acks=0`, which gets no response.
         api_keys.insert(send_all_versions(&mut client, ProduceRequest::default().with_acks(1)).await);

@@ -39,6 +39,13 @@ pub fn schemas(api: &str) -> &'static [(i16, &'static str)] {
         "DeleteRecords" => &[(1, "[ topic [ index i64:-1 ] ] i32:30000")],
         "InitProducerId" => &[(1, "name i32:1000")],
         "OffsetForLeaderEpoch" => &[(3, "i32:-1 [ topic [ index i32:-1 i32:0 ] ]")],
+        "AddPartitionsToTxn" => {
+            &[(3, "name i64:1 i16:0 [ topic ( index ) ]"), (4, "[ name i64:1 i16:0 i8:0 [ topic ( index ) ] ]")]
+        }
+        "AddOffsetsToTxn" => &[(3, "name i64:1 i16:0 group")],
+        "EndTxn" => &[(3, "name i64:1 i16:0 i8:1")],
+        "WriteTxnMarkers" => &[(1, "[ i64:1 i16:0 i8:0 [ topic ( index ) ] i32:0 ]")],
+        "TxnOffsetCommit" => &[(2, "name group i64:1 i16:0 [ topic [ index i64:1 i32:-1 text:metadata ] ]")],
         "DescribeAcls" => &[(1, "i8:1 null i8:1 null null i8:1 i8:1")],
         "CreateAcls" => &[(1, "[ i8:2 name i8:4 text:User:other text:* i8:3 i8:3 ]")],
         "DeleteAcls" => {
@@ -77,6 +84,7 @@ pub fn schemas(api: &str) -> &'static [(i16, &'static str)] {
         "DescribeCluster" => &[(0, "i8:1")],
         "DescribeProducers" => &[(0, "[ topic ( index ) ]")],
         "UnregisterBroker" => &[(0, "i32:99")],
+        "DescribeTransactions" => &[(0, "( name )")],
         "ListTransactions" => &[(2, "( name ) ( i64:1 ) i64:-1 pattern")],
         "ConsumerGroupHeartbeat" => &[
             (1, "text:consumers text:member i32:0 null null i32:1000 ( topic ) null null empty"),
