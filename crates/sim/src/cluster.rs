@@ -49,6 +49,8 @@ pub struct Options<'a> {
     pub settings: &'a [(&'a str, &'a str)],
     /// The brokers that start with the previous version; see [`Cluster::set_old`].
     pub old_nodes: &'a [usize],
+    /// The highest feature level that the previous version supports.
+    pub old_level: u32,
     /// The maximum one-way network latency.
     pub max_latency: Duration,
     /// The simulated time within which a script must finish.
@@ -67,6 +69,7 @@ impl Options<'_> {
             seed: 1,
             settings: &[],
             old_nodes: &[],
+            old_level: LATEST_LEVEL - 1,
             max_latency,
             time_limit,
             step_timeout: DEFAULT_STEP_TIMEOUT,
@@ -105,6 +108,8 @@ pub struct Cluster {
     settings: Vec<(String, String)>,
     make_env: Rc<EnvFactory>,
     nodes: Vec<Node>,
+    /// See [`Options::old_level`].
+    old_level: u32,
     /// The nodes that are excluded from the metadata invariant checks, because a fault gave them an outdated, truncated
     /// or missing metadata log.
     unchecked: BTreeSet<usize>,
@@ -144,6 +149,7 @@ impl Cluster {
             settings,
             make_env,
             nodes,
+            old_level: options.old_level,
             unchecked: BTreeSet::new(),
             clients: Vec::new(),
             checker: Arc::default(),
@@ -155,11 +161,11 @@ impl Cluster {
         cluster
     }
 
-    /// Sets whether a broker that is not running starts as the previous version, which supports one feature level less.
+    /// Sets whether a broker that is not running starts as the previous version, which supports a lower feature level.
     pub fn set_old(&self, node: usize, is_old: bool) {
         let old_nodes = &mut self.checker.lock().old_nodes;
         if is_old {
-            old_nodes.insert(node_id(node), LATEST_LEVEL - 1)
+            old_nodes.insert(node_id(node), self.old_level)
         } else {
             old_nodes.remove(&node_id(node))
         };

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use chronik_env::fs::{Disk, read_file, replace_file};
 use chronik_env::sim_disk::{CrashMode, SimDisk};
-use chronik_metadata::feature_level::Feature;
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::record::QuorumMember;
 use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::rng::Rng;
@@ -92,12 +92,11 @@ impl Saboteur {
         }
     }
 
-    /// Returns whether the bad nodes are certain to be a minority of the voters, and the cluster's feature level
-    /// includes the protection against them.
+    /// Returns whether the bad nodes are certain to be a minority of the voters, and every upgrade is complete.
     fn are_tolerated(&self, cluster: &Cluster) -> bool {
         let image = cluster.checker().lock().newest_image().unwrap_or_default();
         let voters = image.quorum().filter(|member| member.role == QuorumMember::VOTER).count();
-        voters > 2 * self.bad_nodes.len() && image.supports(Feature::LogReports)
+        voters > 2 * self.bad_nodes.len() && image.feature_level() == LATEST_LEVEL
     }
 
     /// Damages the disk of a node, unless the damage could destroy data that the cluster must keep.

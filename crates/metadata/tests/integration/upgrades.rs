@@ -65,6 +65,15 @@ fn level_is_raised_when_every_broker_has_confirmed_it_since_the_last_registratio
 }
 
 #[test]
+fn level_is_raised_only_to_the_lowest_supported_one() {
+    let mut controller = old_cluster();
+    assert_eq!(confirm(&mut controller, 0, 2, 2), 1);
+    assert_eq!(confirm(&mut controller, 0, 3, LATEST_LEVEL), 2);
+    assert!(!controller.pending_image().supports_transactions());
+    assert_eq!(confirm(&mut controller, 0, 2, LATEST_LEVEL), LATEST_LEVEL);
+}
+
+#[test]
 fn level_is_not_raised_while_founders_are_joining() {
     for (expected_nodes, now_ms, level) in [(1, 0, LATEST_LEVEL), (3, 19_999, 1), (3, 20_000, LATEST_LEVEL)] {
         let mut controller = founder(expected_nodes);
@@ -106,6 +115,7 @@ fn elections_at_level_1_need_no_reports_and_skip_a_broker_that_lost_records() {
             broker_epoch: None,
             partitions,
             above_epoch: LeaderEpoch::UNKNOWN,
+            lossy_partitions: Vec::new(),
         };
         controller.handle(1, Request::RaiseLeaderEpochs(request));
         confirm(&mut controller, SESSION_MS, 2, 1);

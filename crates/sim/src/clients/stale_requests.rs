@@ -111,6 +111,7 @@ fn requests((incarnation, since): &Incarnation, image: &Image) -> Vec<Request> {
         requests.push(Request::RaiseLeaderEpochs(RaiseLeaderEpochs {
             broker_id,
             broker_epoch,
+            lossy_partitions: partitions.clone(),
             partitions,
             above_epoch: LeaderEpoch::UNKNOWN,
         }));

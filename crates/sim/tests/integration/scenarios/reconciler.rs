@@ -38,6 +38,7 @@ async fn change_leader_epoch(threaded: &Threaded, client: &mut Client, topic: &s
         broker_epoch: None,
         partitions: vec![(topic_id, PartitionId(0))],
         above_epoch: LeaderEpoch(6),
+        lossy_partitions: Vec::new(),
     };
     threaded.broker.controller().raise_leader_epochs(request).await.unwrap().unwrap();
     let applied = async {

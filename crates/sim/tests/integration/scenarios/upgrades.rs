@@ -10,13 +10,17 @@ use chronik_sim::script::{Brokers, simulate};
 use crate::scenarios::client::Client;
 use crate::scenarios::three_nodes::{create_replicated_topic, until, until_fenced};
 
-const OLD_LEVEL: u32 = LATEST_LEVEL - 1;
+const OLD_LEVEL: u32 = 1;
 
-/// Runs `script` once a new cluster is ready, in which `old_nodes` run the previous version.
-fn run(old_nodes: &[usize], script: impl AsyncFnOnce(Brokers) + 'static) -> Result<Vec<String>, String> {
+/// Runs `script` once a new cluster is ready, in which `old_nodes` support only `old_level`.
+fn run(
+    old_level: u32,
+    old_nodes: &[usize],
+    script: impl AsyncFnOnce(Brokers) + 'static,
+) -> Result<Vec<String>, String> {
     let all = [0, 1, 2].map(|node| format!("{}:{PORT}", name(node))).join(",");
     let settings = &[("controller.quorum.bootstrap.servers", &*all), ("min.insync.replicas", "2")];
-    simulate(3, Options { settings, old_nodes, ..Options::new("mixed versions") }, async |brokers| {
+    simulate(3, Options { settings, old_nodes, old_level, ..Options::new("mixed versions") }, async |brokers| {
         for node in 0..3 {
             brokers.wait_for_start(node).await.expect("the broker should start");
         }
@@ -46,10 +50,14 @@ async fn until_in_sync(brokers: &Brokers) {
 
 #[test]
 fn level_is_raised_after_a_rolling_upgrade_that_includes_a_downgrade() {
-    let trace = run(&[0, 1, 2], async |brokers| {
+    (1..LATEST_LEVEL).for_each(upgrade_with_a_downgrade);
+}
+
+fn upgrade_with_a_downgrade(old_level: u32) {
+    let trace = run(old_level, &[0, 1, 2], async move |brokers| {
         create_replicated_topic(&brokers, &[0, 1, 2]).await;
         for (node, is_old) in [(1, false), (2, false), (1, true), (0, false), (1, false)] {
-            until_level(&brokers, OLD_LEVEL).await;
+            until_level(&brokers, old_level).await;
             stop(&brokers, node).await;
             start(&brokers, node, is_old).await.expect("the broker should start");
             until_in_sync(&brokers).await;
@@ -64,7 +72,7 @@ fn level_is_raised_after_a_rolling_upgrade_that_includes_a_downgrade() {
 
 #[test]
 fn one_old_founder_keeps_the_level_low_even_while_it_is_offline() {
-    run(&[2], async |brokers| {
+    run(OLD_LEVEL, &[2], async |brokers| {
         stop(&brokers, 2).await;
         until_fenced(&brokers, 0, 2).await;
         create_replicated_topic(&brokers, &[0, 1]).await;
@@ -77,7 +85,7 @@ fn one_old_founder_keeps_the_level_low_even_while_it_is_offline() {
 
 #[test]
 fn member_that_is_downgraded_after_the_upgrade_is_refused() {
-    let result = run(&[], async |brokers| {
+    let result = run(OLD_LEVEL, &[], async |brokers| {
         stop(&brokers, 2).await;
         let error = start(&brokers, 2, true).await.expect_err("the broker should be refused");
         assert!(error.contains(&format!("only levels up to {OLD_LEVEL}; upgrade this node")), "{error}");
@@ -90,7 +98,7 @@ fn member_that_is_downgraded_after_the_upgrade_is_refused() {
 
 #[test]
 fn request_of_a_higher_level_is_rejected_and_fails_the_simulation() {
-    let result = run(&[2], async |brokers| {
+    let result = run(OLD_LEVEL, &[2], async |brokers| {
         let controller = brokers.with_cluster(|cluster| cluster.controllers()()[2].clone()).await;
         let response = controller.report_compaction(ReportCompaction { broker_id: 3, replicas: Vec::new() }).await;
         assert!(response.is_err_and(|error| error.to_string().contains("needs the feature RemovalBounds")));
