@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use crate::checks::groups::GroupHistory;
 use crate::checks::records::RecordChecker;
 use crate::checks::register::Register;
+use crate::checks::transactions::TransactionChecker;
 use crate::checks::unclean::UncleanHistory;
 use crate::clients::compaction::Table;
 
@@ -16,6 +17,7 @@ use crate::clients::compaction::Table;
 pub struct History {
     pub records: RecordChecker,
     groups: BTreeMap<&'static str, GroupHistory>,
+    pub transactions: TransactionChecker,
     pub unclean: UncleanHistory,
     /// Whether the operator has decided to stop the node that leaves the cluster.
     pub stops_leaving_node: bool,

@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 
 use chronik_env::sim_disk::{CrashMode, DiskCall, Failure};
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_protocol::rng::Rng;
 use chronik_protocol::types::Offset;
 
@@ -141,9 +142,11 @@ pub enum Workload {
     UncleanElections,
     /// A peer sends malformed inter-node requests.
     Garbage,
+    /// Transactional producers transfer amounts between accounts, and `read_committed` consumers read the balances.
+    Transactions,
 }
 
-const WORKLOADS: [Workload; 14] = {
+const WORKLOADS: [Workload; 15] = {
     use Workload::*;
     [
         Topics,
@@ -160,6 +163,7 @@ const WORKLOADS: [Workload; 14] = {
         ConsumerGroup,
         UncleanElections,
         Garbage,
+        Transactions,
     ]
 };
 
@@ -194,6 +198,8 @@ pub struct Plan {
     pub bad_nodes: Vec<usize>,
     /// The nodes that start with the previous version.
     pub old_nodes: Vec<usize>,
+    /// The highest feature level that the previous version supports.
+    pub old_level: u32,
     /// The node that an operator removes from the cluster during the faults, if any.
     pub leaving_node: Option<usize>,
     /// Whether records are acknowledged before they are flushed (`flush.mode=async`).
@@ -288,6 +294,8 @@ impl Plan {
             .retain(|workload| *workload != Workload::Drains || nodes > 1 && !needs_replicas && leaving_node.is_none());
         // A node that runs with an outdated metadata log would accept the stale requests.
         workloads.retain(|workload| *workload != Workload::StaleRequests || !kinds.contains(&ReplacedMetadata));
+        // Such a node would also abort the transactions that its metadata does not explain.
+        workloads.retain(|workload| *workload != Workload::Transactions || !kinds.contains(&ReplacedMetadata));
         settings.extend(workloads.contains(&Workload::Configs).then(|| ("metadata.read.quorum", "true".to_owned())));
         settings.extend((nodes > 1).then(|| ("controller.quorum.bootstrap.servers", servers.join(","))));
         // During an upgrade, a partition that is reduced to one replica gets no removal bound (decision 0050).
@@ -306,6 +314,7 @@ impl Plan {
             workloads,
             duration_ms: 5_000 + rng.below(10_000),
             max_latency_ms: 1 + rng.below(20),
+            old_level: 1 + rng.below(u64::from(LATEST_LEVEL - 1)) as u32,
             finale,
             settings,
         }

@@ -18,7 +18,7 @@ use chronik_protocol::types::BrokerId;
 use crate::clients::records::Producer;
 use crate::clients::{
     PARTITIONS, RunContext, commits, compaction, configs, consumers, decommission, garbage, members, offsets,
-    reassignments, records, recreated_topics, stale_requests, topics, unclean,
+    reassignments, records, recreated_topics, stale_requests, topics, transactions, unclean,
 };
 use crate::cluster::{self, Cluster, Options};
 use crate::damage::{Damage, Saboteur};
@@ -67,6 +67,7 @@ pub fn run(plan: &Plan) -> SimulationResult {
         seed: rng.next_u64(),
         settings: &settings,
         old_nodes: &plan.old_nodes,
+        old_level: plan.old_level,
         max_latency: Duration::from_millis(plan.max_latency_ms),
         ..Options::new(format!("seed {}", plan.seed))
     };
@@ -279,6 +280,7 @@ impl Simulation<'_> {
                     ["assignee-1", "assignee-2"].into_iter().for_each(|name| self.add(name, consumers::run_member))
                 }
                 Workload::UncleanElections => self.add("unclean-client", unclean::run_clients),
+                Workload::Transactions => self.add("transfer-client", transactions::run_clients),
                 Workload::Garbage => self.add("bad-peer", garbage::send),
                 Workload::StaleRequests => {
                     let controllers = self.cluster.controllers();
@@ -329,4 +331,5 @@ async fn audit(run: RunContext) {
     compaction::audit(&run).await;
     unclean::audit(&run).await;
     recreated_topics::audit(&run).await;
+    transactions::audit(&run).await;
 }

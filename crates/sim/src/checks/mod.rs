@@ -25,8 +25,8 @@
 //! | G3 | A partition is owned by at most one group member at a time | [`groups`] |
 //! | G4 | A group has one coordinator at a time | [`committed`] |
 //!
-//! [`records`] checks the data invariants D1 to D5, D8, D12 and D13, and [`unclean`] checks D15. They are listed
-//! in docs/testing.md.
+//! [`records`] checks the data invariants D1 to D5, D8, D12 and D13, [`unclean`] checks D15, and [`transactions`]
+//! checks T1 to T3 and T6. They are listed in docs/testing.md.
 
 pub mod committed;
 pub mod groups;
@@ -34,6 +34,7 @@ pub mod metadata;
 pub mod processes;
 pub mod records;
 pub mod register;
+pub mod transactions;
 pub mod unclean;
 
 #[cfg(test)]

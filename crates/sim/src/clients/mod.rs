@@ -14,6 +14,7 @@ pub mod records;
 pub mod recreated_topics;
 pub mod stale_requests;
 pub mod topics;
+pub mod transactions;
 pub mod unclean;
 
 use std::sync::Arc;

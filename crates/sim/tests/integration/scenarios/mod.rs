@@ -13,6 +13,7 @@ mod damaged_replicas;
 mod disk_failures;
 mod duplicate_entries;
 mod elections;
+mod epoch_exhaustion;
 mod full_disk;
 mod gray_failures;
 mod group_limits;
