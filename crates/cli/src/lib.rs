@@ -50,6 +50,7 @@ mod settings;
 mod storage;
 mod timestamp;
 mod topic;
+mod txn;
 mod user;
 
 use clap::Subcommand;
@@ -69,6 +70,8 @@ pub enum Command {
     Consume(consume::Args),
     /// Manage consumer groups: show members and lag, reset or delete offsets
     Group(group::Args),
+    /// List, describe or abort transactions
+    Txn(txn::Args),
     /// Manage client quotas: byte rates, request time, partition mutations and connection rates
     Quota(quota::Args),
     /// Manage users and their SCRAM passwords
@@ -98,6 +101,7 @@ impl Command {
             Command::Produce(args) => args.common.output,
             Command::Consume(args) => args.common.output,
             Command::Group(args) => args.common.output,
+            Command::Txn(args) => args.common.output,
             Command::Quota(args) => args.common.output,
             Command::User(args) => args.common.output,
             Command::Acl(args) => args.common.output,
@@ -123,6 +127,7 @@ pub fn run(command: Command) -> u8 {
                 Command::Produce(args) => produce::run(args).await,
                 Command::Consume(args) => consume::run(args).await,
                 Command::Group(args) => group::run(args).await,
+                Command::Txn(args) => txn::run(args).await,
                 Command::Quota(args) => quota::run(args).await,
                 Command::User(args) => user::run(args).await,
                 Command::Acl(args) => acl::run(args).await,

@@ -17,8 +17,15 @@ use crate::broker::{BrokerConnection, ClientOptions};
 use crate::error::{ApiError, ClientError, check_error};
 use crate::metadata::{Metadata, TopicInfo, str_bytes, topic_name};
 
-/// The backoff between FindCoordinator requests while the coordinator is not available.
-const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// The backoff between requests while a coordinator is not available.
+pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+
+/// The kind of coordinator to look up. The discriminant is the key type in a FindCoordinator request.
+#[derive(Clone, Copy)]
+pub(crate) enum CoordinatorType {
+    Group = 0,
+    Transaction = 1,
+}
 
 /// A client for one Kafka cluster. It opens connections on first use and reopens them after a failure.
 pub struct Client {
@@ -141,9 +148,14 @@ impl Client {
     /// Fails if the FindCoordinator request fails, the broker rejects it, or the coordinator is still unavailable at
     /// the timeout.
     pub async fn coordinator(&mut self, group: &str) -> Result<i32, ClientError> {
+        self.coordinator_of(CoordinatorType::Group, group).await
+    }
+
+    /// Returns the broker ID of the coordinator of a group or transactional ID, like [`Client::coordinator`].
+    pub(crate) async fn coordinator_of(&mut self, kind: CoordinatorType, key: &str) -> Result<i32, ClientError> {
         let deadline = Instant::now() + self.options.request_timeout;
         loop {
-            match self.find_coordinator(group).await {
+            match self.find_coordinator(kind, key).await {
                 Err(e) if e.code() == Some(ErrorCode::CoordinatorNotAvailable) && Instant::now() < deadline => {
                     sleep(RETRY_BACKOFF).await;
                 }
@@ -152,12 +164,12 @@ impl Client {
         }
     }
 
-    async fn find_coordinator(&mut self, group: &str) -> Result<i32, ClientError> {
-        let key = str_bytes(group);
+    async fn find_coordinator(&mut self, kind: CoordinatorType, key: &str) -> Result<i32, ClientError> {
+        let key = str_bytes(key);
         let client_versions = <FindCoordinatorRequest as Message>::VERSIONS;
         let request = |version: i16| match version {
-            0..=3 => FindCoordinatorRequest::default().with_key(key),
-            _ => FindCoordinatorRequest::default().with_coordinator_keys(vec![key]),
+            0..=3 => FindCoordinatorRequest::default().with_key_type(kind as i8).with_key(key),
+            _ => FindCoordinatorRequest::default().with_key_type(kind as i8).with_coordinator_keys(vec![key]),
         };
         let response = self.any_broker().await?.call_with(client_versions.min..=client_versions.max, request).await?;
         let (code, message, id, host, port) = match response.coordinators.into_iter().next() {

@@ -47,6 +47,7 @@ mod produce;
 mod quotas;
 mod reassignments;
 mod sasl;
+mod transactions;
 mod users;
 
 pub use address::{InvalidHostPort, parse_bootstrap_server};
@@ -69,4 +70,5 @@ pub use produce::{Acks, ProduceResult, Producer, ProducerOptions};
 pub use quotas::{EntityQuotas, QuotaEntity};
 pub use reassignments::{Reassignment, ReassignmentTarget};
 pub use sasl::SaslCredentials;
+pub use transactions::{ListedTransaction, TransactionDescription};
 pub use users::{CredentialChange, UserInfo};

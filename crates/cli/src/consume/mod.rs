@@ -58,9 +58,10 @@ pub struct Args {
     /// Exit if no record arrives for this duration
     #[arg(long, value_name = "DURATION", value_parser = crate::common::parse_duration)]
     idle: Option<Duration>,
-    /// Include records of open and aborted transactions (read_uncommitted)
-    #[arg(long)]
-    uncommitted: bool,
+    /// Use this isolation level: read_committed, or read_uncommitted to include the records of open and aborted
+    /// transactions
+    #[arg(long, value_name = "LEVEL", default_value = "read_committed", value_parser = parse_isolation)]
+    isolation_level: Isolation,
 }
 
 /// The position in each partition at which consumption starts.
@@ -100,6 +101,15 @@ impl StartPosition {
     }
 }
 
+/// Parses a value of `isolation.level`.
+pub fn parse_isolation(text: &str) -> Result<Isolation, String> {
+    match text {
+        "read_uncommitted" => Ok(Isolation::ReadUncommitted),
+        "read_committed" => Ok(Isolation::ReadCommitted),
+        other => Err(format!("invalid isolation level {other:?}: expected read_uncommitted or read_committed")),
+    }
+}
+
 /// The start position, stop conditions and isolation level of a consumer.
 pub struct ConsumeOptions {
     pub from: StartPosition,
@@ -121,7 +131,7 @@ pub async fn run(args: Args) -> Result<(), CliError> {
         count: args.count,
         exit_at_end: args.exit_at_end,
         idle_timeout: args.idle,
-        isolation: if args.uncommitted { Isolation::ReadUncommitted } else { Isolation::ReadCommitted },
+        isolation: args.isolation_level,
         auto_commit: true,
     };
     let as_json = args.json || args.common.output == Output::Json;

@@ -37,8 +37,8 @@ pub struct Reader<'a> {
     last_offset_lookup: Instant,
     pub printed: u64,
     last_record_time: Instant,
-    /// The offset to commit for each partition: the one after the last printed record. Records that were fetched but
-    /// not printed are excluded.
+    /// The offset to commit for each partition: that of the first record that was fetched but not printed, or else the
+    /// fetch position, which is also past any trailing markers and aborted records.
     next_offsets: BTreeMap<TopicPartition, i64>,
     /// The unavailable partitions for which a warning has been printed.
     warned: BTreeSet<TopicPartition>,
@@ -258,14 +258,14 @@ impl<'a> Reader<'a> {
                 }
                 Err(e) => return Err(ClientError::from(e).into()),
             };
-            let mut next = None;
+            let mut next = self.fetcher.positions().get(&tp).copied();
             for record in records {
                 if self.options.count.is_some_and(|count| self.printed + printed >= count) {
+                    next = Some(record.offset.0);
                     break;
                 }
                 print(&mut out, &tp.0, tp.1, &record)?;
                 printed += 1;
-                next = Some(record.offset.0 + 1);
             }
             read_to.extend(next.map(|next| (tp, next)));
         }

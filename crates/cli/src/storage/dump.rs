@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use chronik_env::fs::Disk;
 use chronik_env::real::RealDisk;
 use chronik_protocol::batch::HEADER_LEN;
+use chronik_protocol::marker::{Marker, MarkerType};
 use chronik_protocol::records;
 use clap::Args as ClapArgs;
 use serde_json::{Map, Value, json};
@@ -82,6 +83,14 @@ impl Dump {
     }
 }
 
+/// Returns `COMMIT` or `ABORT` if the batch is a transaction marker.
+fn marker_name(batch: &Batch) -> Option<&'static str> {
+    Marker::parse(&batch.header, &batch.bytes[HEADER_LEN..]).map(|marker| match marker.marker_type {
+        MarkerType::Commit => "COMMIT",
+        MarkerType::Abort => "ABORT",
+    })
+}
+
 fn print_batch(out: &mut impl Write, batch: &Batch, output: Output) -> Result<(), CliError> {
     let h = &batch.header;
     let codec = h.compression().map_or("unknown".to_owned(), |codec| format!("{codec:?}").to_lowercase());
@@ -95,11 +104,12 @@ fn print_batch(out: &mut impl Write, batch: &Batch, output: Output) -> Result<()
                 "leader_epoch": h.partition_leader_epoch, "producer_id": h.producer_id,
                 "producer_epoch": h.producer_epoch, "base_sequence": h.base_sequence,
                 "max_timestamp": h.max_timestamp, "transactional": h.is_transactional(), "control": h.is_control(),
+                "marker": marker_name(batch),
             })
         )?,
         Output::Table => writeln!(
             out,
-            "{:>12}  offsets {}..{}  records {}  bytes {}  {}  epoch {}  producer {}/{}  sequence {}  {}{}{}",
+            "{:>12}  offsets {}..{}  records {}  bytes {}  {}  epoch {}  producer {}/{}  sequence {}  {}{}{}{}",
             batch.position,
             h.base_offset,
             h.last_offset(),
@@ -113,6 +123,7 @@ fn print_batch(out: &mut impl Write, batch: &Batch, output: Output) -> Result<()
             timestamp::format_utc(h.max_timestamp),
             if h.is_transactional() { "  transactional" } else { "" },
             if h.is_control() { "  control" } else { "" },
+            marker_name(batch).map(|name| format!("  {name} marker")).unwrap_or_default(),
         )?,
     }
     Ok(())
@@ -124,6 +135,7 @@ fn print_records(out: &mut impl Write, batch: &Batch, output: Output) -> Result<
     };
     let batch_records =
         records::iterate(&batch.header, &batch.bytes.slice(HEADER_LEN..), DECOMPRESSION_LIMITS).map_err(corrupt)?;
+    let marker = marker_name(batch);
     for record in batch_records {
         let record = record.map_err(corrupt)?;
         let display = |field: &Option<bytes::Bytes>| {
@@ -134,12 +146,19 @@ fn print_records(out: &mut impl Write, batch: &Batch, output: Output) -> Result<
                 let mut object = Map::new();
                 object.insert("offset".into(), json!(record.offset));
                 format::insert_record_fields(&record, &mut object);
+                if let Some(name) = marker {
+                    object.insert("marker".into(), json!(name));
+                }
                 let object = Value::Object(object);
                 writeln!(out, "{object}")?;
             }
             Output::Table => {
                 let time = timestamp::format_utc(record.timestamp);
-                writeln!(out, "{:>12}  {time}  {}  {}", record.offset, display(&record.key), display(&record.value))?;
+                let contents = match marker {
+                    Some(name) => format!("{name} marker"),
+                    None => format!("{}  {}", display(&record.key), display(&record.value)),
+                };
+                writeln!(out, "{:>12}  {time}  {contents}", record.offset)?;
             }
         }
     }

@@ -179,7 +179,9 @@ fn check_partition(
                     match records::walk(&batch.header, body, DECOMPRESSION_LIMITS, |_| ControlFlow::Continue(())) {
                         Ok(()) => {
                             batches += 1;
-                            record_count += u64::try_from(batch.header.records_count).unwrap_or(0);
+                            if !batch.header.is_control() {
+                                record_count += u64::try_from(batch.header.records_count).unwrap_or(0);
+                            }
                             end = batch.header.next_offset().0;
                             continue;
                         }

@@ -22,5 +22,6 @@ mod shutdown;
 mod startup;
 mod tls;
 mod topics;
+mod transactions;
 mod up;
 mod users;

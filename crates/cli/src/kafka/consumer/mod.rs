@@ -12,7 +12,8 @@ use clap::Args as ClapArgs;
 use self::formatter::Formatter;
 use super::{ConnectionArgs, is_true, parse_property, reject_unsupported, topic_filter};
 use crate::consume::{
-    ConsumeOptions, MissingTopicPolicy, StartPosition, Subscription, TopicSelector, read_as_group, read_topics,
+    ConsumeOptions, MissingTopicPolicy, StartPosition, Subscription, TopicSelector, parse_isolation, read_as_group,
+    read_topics,
 };
 use crate::error::CliError;
 use crate::report::print_line;
@@ -79,14 +80,6 @@ pub struct Args {
     /// Print shutdown_complete to standard output on exit
     #[arg(long)]
     enable_systest_events: bool,
-}
-
-fn parse_isolation(text: &str) -> Result<Isolation, String> {
-    match text {
-        "read_uncommitted" => Ok(Isolation::ReadUncommitted),
-        "read_committed" => Ok(Isolation::ReadCommitted),
-        other => Err(format!("invalid isolation level {other:?}: expected read_uncommitted or read_committed")),
-    }
 }
 
 fn parse_formatter_class(text: &str) -> Result<String, String> {
