@@ -14,7 +14,7 @@ from system.harness.cluster import Cluster
 from system.harness.disks import unmount_below
 from system.harness.process import Unsupported, clear_broker_environment
 
-pytest.register_assert_rewrite(*(f"system.{name}" for name in ("apps", "chaos", "kill", "records", "security")))
+pytest.register_assert_rewrite(*(f"system.{name}" for name in ("apps", "bank", "chaos", "kill", "records", "security")))
 
 FAILED = pytest.StashKey[bool]()
 """Set on a test that has failed, and on its class, module and package."""

@@ -72,6 +72,7 @@ pub fn nightly(options: &Nightly) -> Result<(), Failed> {
         Step::new("secure-chaos", &|| chaos(true)).after("build"),
         Step::new("kill", &|| system::run(&["system/kill", &format!("--seed={seed}")])).after("build"),
         Step::new("apps", &|| apps(&[])).after("build"),
+        Step::new("bank", &|| bank(&[format!("--seed={seed}")])).after("build"),
         Step::new("floods", &|| measure(FLOODS, &[])),
         Step::new("fuzz", &|| fuzz::run(&fuzz::Options { seconds: 60, targets: Vec::new() })),
     ]);
@@ -118,6 +119,11 @@ pub fn chaos(options: &Chaos) -> Result<(), Failed> {
 /// Runs Apache Kafka's applications. `args` are passed to pytest.
 pub fn apps(args: &[String]) -> Result<(), Failed> {
     system::run(&[&long_tests("system/apps"), args].concat())
+}
+
+/// Runs the bank test with a million transfers. `args` are passed to pytest.
+pub fn bank(args: &[String]) -> Result<(), Failed> {
+    system::run(&[&long_tests("system/bank"), args].concat())
 }
 
 /// Measures how the largest requests of every API affect a well-behaved client of the `dist` build.

@@ -52,6 +52,8 @@ enum Task {
     Chaos(long_runs::Chaos),
     /// Run Apache Kafka's applications against a three-node cluster while its nodes are killed and stopped in turn
     Apps(Arguments),
+    /// Book a million transfers in transactions while nodes and clients fail, and check that none is lost or repeated
+    Bank(Arguments),
     /// Flood a secured broker with connections, and check its memory use and client latency
     Floods(Arguments),
     /// Send the largest requests of every API to a large cluster, and check a well-behaved client's latency
@@ -93,6 +95,7 @@ fn main() -> ExitCode {
         Task::Fuzz(options) => fuzz::run(&options),
         Task::Chaos(options) => long_runs::chaos(&options),
         Task::Apps(Arguments { args }) => long_runs::apps(&args),
+        Task::Bank(Arguments { args }) => long_runs::bank(&args),
         Task::Floods(Arguments { args }) => long_runs::measure(long_runs::FLOODS, &args),
         Task::WorstCaseRequests => long_runs::worst_case_requests(),
         Task::GrayFailures(Arguments { args }) => long_runs::measure(long_runs::GRAY_FAILURES, &args),

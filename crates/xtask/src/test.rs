@@ -32,6 +32,7 @@ const EXTRA_STEPS: &[Step] = &[
     Step::new("examples", &|| suite("examples", &[])).after("build"),
     Step::new("security", &|| suite("security", &[])).after("build"),
     Step::new("chaos", &|| suite("chaos", &[])).after("build"),
+    Step::new("bank", &|| suite("bank", &[])).after("build"),
     Step::new("kill", &|| suite("kill", &[])).after("build"),
     Step::new("packages", &packages).after("build"),
 ];

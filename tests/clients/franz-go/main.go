@@ -25,6 +25,9 @@ func main() {
 	doomed := flag.String("doomed", "", "run a member of this group until killed; the next argument is the topic")
 	relayMode := flag.String("relay", "", "idempotent or plain: produce the records from stdin (see README.md)")
 	caFile := flag.String("secured", "", "run commands from stdin over TLS, trusting this CA file (see README.md)")
+	transactionalID := flag.String("transactions", "", "run commands from stdin with this transactional ID")
+	teller := flag.String("teller", "", "book the transfers in this topic until killed (see README.md)")
+	ledger := flag.String("ledger", "", "the ledger topic of --teller")
 	flag.Parse()
 	if *caFile != "" {
 		runCommands(*caFile)
@@ -47,6 +50,17 @@ func main() {
 			os.Exit(1)
 		}
 		return
+	}
+	if *transactionalID != "" {
+		if err := runTransactionCommands(*bootstrap, *transactionalID); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
+	if *teller != "" {
+		fmt.Fprintln(os.Stderr, runTeller(*bootstrap, *teller, *ledger))
+		os.Exit(1)
 	}
 	if *doomed != "" {
 		fmt.Fprintln(os.Stderr, runUntilKilled(*bootstrap, *doomed, flag.Arg(0)))

@@ -73,7 +73,7 @@ class App(contextlib.ExitStack):
         self.wait_until("new input has reached the application's output", has_progressed)
 
     def consumer_of(self, topic: str, partitions: int) -> Consumer:
-        """Returns a consumer that reads a topic from offset 0."""
+        """Returns a `read_committed` consumer that reads a topic from offset 0."""
         config = self.cluster.librdkafka_config() | FAST_RECONNECT | {"group.id": "none", "enable.auto.commit": False}
         consumer = self.enter_context(contextlib.closing(Consumer(config)))
         consumer.assign([TopicPartition(topic, partition, 0) for partition in range(partitions)])

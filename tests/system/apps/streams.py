@@ -10,6 +10,8 @@ PARTITIONS = 3
 
 
 class Streams(App):
+    guarantee = "at_least_once"
+
     def set_up(self) -> None:
         for topic in ("orders", "sums"):
             self.cluster.create_topic(topic, PARTITIONS)
@@ -23,7 +25,7 @@ class Streams(App):
         settings = self.cluster.java_config() | {
             "application.id": "sums",
             "state.dir": self.work / "streams-state",
-            "processing.guarantee": "at_least_once",
+            "processing.guarantee": self.guarantee,
             "replication.factor": REPLICAS,
             "num.stream.threads": 2,
             "commit.interval.ms": 1000,
@@ -46,6 +48,7 @@ class Streams(App):
         expected = dict(self.orders.amounts)
         self.wait_for_sums(lambda customer: self.totals[customer] >= expected[customer])
         actual = dict(self.totals)
+        assert self.guarantee == "at_least_once" or actual == expected, "some orders are counted more than once"
         # Deleting the state directory forces the application to restore the sums from the changelog.
         self.program.stop()
         shutil.rmtree(self.work / "streams-state")
@@ -61,3 +64,7 @@ class Streams(App):
             lambda: f"all sums are correct (sums {self.totals}, through orders {self.last} of {self.sent()})",
             lambda: self.received() == self.sent() and all(map(is_expected, self.last)),
         )
+
+
+class ExactlyOnceStreams(Streams):
+    guarantee = "exactly_once_v2"

@@ -8,9 +8,10 @@ from confluent_kafka import KafkaException
 
 from system.apps.app import REPLICAS, App
 from system.apps.connect import Connect
+from system.apps.copier import Copier
 from system.apps.franz_go import GroupTest
 from system.apps.mirror import Mirror
-from system.apps.streams import Streams
+from system.apps.streams import ExactlyOnceStreams, Streams
 from system.apps.verifiable import EventLog, Verifiable, VerifiableWithConsumerProtocol
 from system.harness.cluster import SHORT_TIMEOUTS, SMALL_DISK, Cluster
 from system.harness.process import java_command
@@ -19,6 +20,8 @@ APPS = {
     "verifiable-classic": Verifiable,
     "verifiable-consumer": VerifiableWithConsumerProtocol,
     "streams": Streams,
+    "streams-exactly-once": ExactlyOnceStreams,
+    "copier": Copier,
     "connect": Connect,
     "franz-go": GroupTest,
     "mirror-maker": Mirror,
@@ -42,8 +45,8 @@ INVALID = {
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("app_type", APPS.values(), ids=APPS)
 def test_application_survives_node_restarts(app_type: type[App], start_cluster, programs, work, option):
-    if option("secure") and app_type is GroupTest:
-        pytest.skip("franz-go's test cannot authenticate")
+    if option("secure") and app_type in (GroupTest, Copier):
+        pytest.skip("this application cannot authenticate")
     if option("secure") and option("apache"):
         raise pytest.UsageError("--secure and --apache cannot be combined")
     apache = java_command(programs.jars("apps")) if option("apache") else ()

@@ -49,6 +49,7 @@ class Tools:
     groups = partialmethod(forward, f"{TOOLS}.consumer.group.ConsumerGroupCommand")
     acls = partialmethod(forward, f"{TOOLS}.AclCommand")
     features = partialmethod(forward, f"{TOOLS}.FeatureCommand")
+    transactions = partialmethod(forward, f"{TOOLS}.TransactionsCommand")
 
     def background(self, tool: str, *args: str) -> Program:
         return Program(tool.split(".")[-1], [*self.java, tool, *args], Path(tempfile.mkdtemp(dir=self.work)))

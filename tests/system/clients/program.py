@@ -76,9 +76,20 @@ def main() -> None:
     mode.add_argument("--secured", metavar="CA_FILE", help="run commands from stdin over TLS")
     mode.add_argument("--first-record", metavar="TOPIC", help="produce and consume one record")
     mode.add_argument("--member", nargs=3, metavar=("GROUP", "TOPIC", "PROTOCOL"), help="join a group until killed")
+    mode.add_argument("--transactions", metavar="ID", help="confluent only: run transaction commands from stdin")
+    mode.add_argument("--teller", metavar="TOPIC", help="confluent only: book transfers until killed")
+    parser.add_argument("--ledger", metavar="TOPIC", help="the ledger topic of --teller")
     args = parser.parse_args()
     if args.secured:
         run_commands(args.client, args.secured)
+    elif args.transactions or args.teller:
+        # The other clients' programs must not load librdkafka, because the benchmarks measure them.
+        from system.clients import transactions
+
+        if args.teller:
+            transactions.run_teller(args.bootstrap, args.teller, args.ledger)
+        else:
+            transactions.run_commands(args.bootstrap, args.transactions)
     elif args.first_record:
         print("ready", flush=True)
         sys.stdin.readline()

@@ -9,10 +9,11 @@ from typing import Any
 
 import pytest
 
-from system.clients.adapters import Library
+from system.clients.adapters import TIMEOUT_S, Library
 from system.clients.dataset import Record
 from system.clients.kafka_tools import CONSOLE_CONSUMER, TOOLS, Tools, expect_output, normalized
 from system.clients.target import Target, for_clients
+from system.clients.transactions import send, transactional_producer
 from system.harness.process import wait_until
 from system.harness.programs import Programs
 
@@ -282,8 +283,26 @@ def test_get_cluster_id_and_unregister_unknown_broker(tools: Tools) -> None:
 
 
 def test_describe_producers(tools: Tools, topic: str) -> None:
-    output = tools.run(f"{TOOLS}.TransactionsCommand", "describe-producers", "--topic", topic, "--partition", "1")
-    expect_output(output, "ProducerId")
+    expect_output(tools.transactions("describe-producers", "--topic", topic, "--partition", "1"), "ProducerId")
+
+
+def test_open_transaction_is_listed_and_described(target: Target, client: Library, tools: Tools, name: str) -> None:
+    target.create_topic(client, name)
+    producer = transactional_producer(target.bootstrap, name)
+    producer.init_transactions(TIMEOUT_S)
+    producer.begin_transaction()
+    send(producer, name, "open")
+    (row,) = rows(tools.transactions("list"), name)
+    _, _, producer_id, state = row.split()
+    assert state == "Ongoing"
+    expect_output(tools.transactions("describe", "--transactional-id", name), f" {producer_id} ", state, f"{name}-0")
+    partition = ("--topic", name, "--partition", "0")
+    (row,) = rows(normalized(tools.transactions("describe-producers", *partition)), f"{producer_id} ")
+    assert row.split()[-1] == "0", "the last column is the first offset of the open transaction"
+    # With a timeout of zero, the tool compares every open transaction with the state of its coordinator.
+    output = tools.transactions("find-hanging", *partition, "--max-transaction-timeout", "0")
+    assert rows(output, "Topic") and not rows(output, name), output
+    producer.commit_transaction(TIMEOUT_S)
 
 
 def test_verifiable_producer_and_consumer(tools: Tools, name: str) -> None:
@@ -398,10 +417,9 @@ def test_add_and_remove_acls(target: Target, tools: Tools, name: str) -> None:
     assert "alice" not in tools.acls("--list")
 
 
-def test_user_and_transaction_lists_are_empty(tools: Tools) -> None:
+def test_user_list_is_empty(tools: Tools) -> None:
     for entity in ((), ("--entity-name", "no-such-user")):
         assert "SCRAM" not in tools.configs("--describe", "--entity-type", "users", *entity)
-    assert len(tools.run(f"{TOOLS}.TransactionsCommand", "list").splitlines()) == 1
 
 
 def test_alter_logger_levels(tools: Tools, topic: str) -> None:

@@ -224,6 +224,9 @@ class ApacheNode(Node):
             "log.dirs": self.data,
             "offsets.topic.num.partitions": 5,
             "offsets.topic.replication.factor": len(voters),
+            "transaction.state.log.num.partitions": 5,
+            "transaction.state.log.replication.factor": len(voters),
+            "transaction.state.log.min.isr": min(2, len(voters)),
             "share.coordinator.state.topic.replication.factor": len(voters),
         }
         file, java = (

@@ -55,6 +55,14 @@ public final class Main {
             new Relay(bootstrap, relayMode.equals("idempotent")).run();
             return;
         }
+        if (options.containsKey("--transactions")) {
+            new Transactions(bootstrap, options.get("--transactions")).runCommands();
+            return;
+        }
+        if (options.containsKey("--teller")) {
+            new Transactions(bootstrap, options.get("--teller")).runTeller(options.get("--ledger"));
+            return;
+        }
         String prefix = options.getOrDefault("--prefix", "java-" + System.currentTimeMillis());
         boolean success;
         try (Client client = new Client(bootstrap)) {

@@ -1,0 +1,1 @@
+"""The bank test: exactly-once transfers while nodes and clients fail."""

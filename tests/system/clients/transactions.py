@@ -1,0 +1,88 @@
+"""The `--transactions` and `--teller` modes of the confluent-kafka program. See `tests/clients/README.md`."""
+
+import contextlib
+import itertools
+import sys
+
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+
+ABORT_EVERY = 5
+MAX_TRANSFERS = 500
+POLL_TIMEOUT_S = 0.1
+
+
+def transactional_producer(bootstrap: str, transactional_id: str) -> Producer:
+    return Producer({"bootstrap.servers": bootstrap, "transactional.id": transactional_id})
+
+
+def send(producer: Producer, topic: str, value: str) -> None:
+    """Produces one record and waits for its acknowledgment."""
+    errors: list[object] = []
+    producer.produce(topic, value, on_delivery=lambda error, _: errors.append(error))
+    producer.flush()
+    if errors != [None]:
+        raise KafkaException(*errors)
+
+
+def read(bootstrap: str, topic: str, isolation: str, last: str) -> list[str]:
+    """Returns the values in partition 0, up to the value `last`."""
+    settings = {"bootstrap.servers": bootstrap, "group.id": "none", "isolation.level": isolation}
+    values: list[str] = []
+    with contextlib.closing(Consumer(settings | {"enable.auto.commit": False})) as consumer:
+        consumer.assign([TopicPartition(topic, 0, 0)])
+        while last not in values:
+            if (record := consumer.poll(POLL_TIMEOUT_S)) is not None:
+                if record.error():
+                    raise KafkaException(record.error())
+                values.append((record.value() or b"").decode())
+    return values
+
+
+def run_commands(bootstrap: str, transactional_id: str) -> None:
+    """Runs each command from stdin and prints its result."""
+    producer = transactional_producer(bootstrap, transactional_id)
+    commands: dict = {
+        "init": producer.init_transactions,
+        "begin": producer.begin_transaction,
+        "send": lambda *arguments: send(producer, *arguments),
+        "commit": producer.commit_transaction,
+        "abort": producer.abort_transaction,
+        "read": lambda *arguments: read(bootstrap, *arguments),
+    }
+    for command, *arguments in map(str.split, sys.stdin):
+        try:
+            print("done", *commands[command](*arguments) or (), flush=True)
+        except (KafkaException, SystemError) as error:
+            # confluent-kafka wraps a fatal error in a SystemError if it occurs during a callback.
+            print("error", error, error.__cause__, flush=True)
+
+
+def run_teller(bootstrap: str, name: str, ledger: str) -> None:
+    """Books transfers until the process is killed or a call raises."""
+    producer = transactional_producer(bootstrap, name)
+    producer.init_transactions()
+    group = {"group.id": name, "group.instance.id": name, "auto.offset.reset": "earliest"}
+    consumer = Consumer({"bootstrap.servers": bootstrap, "enable.auto.commit": False} | group)
+    consumer.subscribe([name])
+
+    def book(transfers: list) -> None:
+        producer.begin_transaction()
+        for transfer in transfers:
+            number, payer, payee, amount = transfer.value().decode().split()
+            for topic in (ledger, f"{name}-journal"):
+                producer.produce(topic, f"{number} -{amount}", payer)
+                producer.produce(topic, f"{number} {amount}", payee)
+        ends = {transfer.partition(): transfer.offset() + 1 for transfer in transfers}
+        offsets = [TopicPartition(name, partition, end) for partition, end in ends.items()]
+        producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata())
+
+    for count in itertools.count():
+        transfers: list = []
+        while not transfers:
+            transfers = [record for record in consumer.consume(MAX_TRANSFERS, POLL_TIMEOUT_S) if not record.error()]
+        if count % ABORT_EVERY == 0:
+            book(transfers)
+            producer.flush()
+            producer.abort_transaction()
+        book(transfers)
+        producer.commit_transaction()
