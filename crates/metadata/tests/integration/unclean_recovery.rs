@@ -225,8 +225,13 @@ fn partition_that_is_created_below_the_minimum_isr_has_its_other_replicas_in_the
 fn cluster_in_epoch_2() -> Controller {
     let mut controller = cluster(3);
     let partitions = vec![(controller.pending_image().topic("t").expect("the topic exists").id, PartitionId(0))];
-    let request =
-        RaiseLeaderEpochs { broker_id: BrokerId(1), broker_epoch: None, partitions, above_epoch: LeaderEpoch(1), lossy_partitions: Vec::new() };
+    let request = RaiseLeaderEpochs {
+        broker_id: BrokerId(1),
+        broker_epoch: None,
+        partitions,
+        above_epoch: LeaderEpoch(1),
+        lossy_partitions: Vec::new(),
+    };
     assert_eq!(controller.handle(1, Request::RaiseLeaderEpochs(request)).response, Response::RaiseLeaderEpochs(Ok(1)));
     controller
 }
