@@ -1,5 +1,6 @@
 //! Tests clusters whose nodes run different versions (decision 0050).
 
+use chronik_protocol::types::BrokerId;
 use chronik_env::sim_disk::CrashMode;
 use chronik_metadata::Image;
 use chronik_metadata::feature_level::LATEST_LEVEL;
@@ -57,7 +58,7 @@ fn level_is_raised_after_a_rolling_upgrade_that_includes_a_downgrade() {
         until_level(&brokers, LATEST_LEVEL).await;
         let image = brokers.with_cluster(|cluster| cluster.controllers()()[0].image()).await;
         let leader = image.topic("t").expect("the topic should exist").partitions()[0].leader;
-        assert_eq!(Client::new(brokers.connect(leader as usize - 1).await).fetch("t", 0).await.0, 0);
+        assert_eq!(Client::new(brokers.connect(leader.0 as usize - 1).await).fetch("t", 0).await.0, 0);
     });
     assert!(trace.unwrap().iter().any(|line| line.contains("raised the feature level")));
 }
@@ -92,7 +93,7 @@ fn member_that_is_downgraded_after_the_upgrade_is_refused() {
 fn request_of_a_higher_level_is_rejected_and_fails_the_simulation() {
     let result = run(&[2], async |brokers| {
         let controller = brokers.with_cluster(|cluster| cluster.controllers()()[2].clone()).await;
-        let response = controller.report_compaction(ReportCompaction { broker_id: 3, replicas: Vec::new() }).await;
+        let response = controller.report_compaction(ReportCompaction { broker_id: BrokerId(3), replicas: Vec::new() }).await;
         assert!(response.is_err_and(|error| error.to_string().contains("needs the feature RemovalBounds")));
     });
     assert!(result.is_err_and(|violations| violations.starts_with("M14")));
