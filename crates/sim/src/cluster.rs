@@ -42,8 +42,8 @@ const REPORT_LINES: usize = 5;
 pub struct Options<'a> {
     /// The name that identifies the simulation in failure messages.
     pub name: String,
-    /// The RNG seed for the network and the order of tasks. [`simulate`](crate::script::simulate) also derives the disk and broker
-    /// seeds from it.
+    /// The RNG seed for the network and the order of tasks. [`simulate`](crate::script::simulate) also derives the disk
+    /// and broker seeds from it.
     pub seed: u64,
     /// Settings for all brokers, which extend or override the simulator's defaults.
     pub settings: &'a [(&'a str, &'a str)],

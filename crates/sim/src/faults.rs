@@ -164,6 +164,11 @@ impl FaultDriver {
             faults.into_iter().map(|fault| ScheduledFault { at_ms: now_ms, until_ms: u64::MAX, fault }).collect();
     }
 
+    /// Returns whether a broker is shutting down. It still counts as running, but its restart may damage its disk.
+    pub fn has_stopping_node(&self) -> bool {
+        self.processes.iter().any(|process| matches!(process, Process::Stopping { .. }))
+    }
+
     /// Shuts down the node that leaves the cluster, and never starts it again.
     ///
     /// # Errors

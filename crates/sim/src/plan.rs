@@ -51,7 +51,7 @@ pub enum FaultKind {
     SlowDisk,
     /// The disks of any subset of the nodes are full or nearly full.
     FullDisk,
-    /// One kind of disk operation fails on a node, for all files or for some.
+    /// One kind of disk operation fails on a node, for all files or for some. A rare operation fails on all nodes.
     FailingDisk,
     /// A wall clock jumps or drifts: by up to a month on a bad node, and by minutes on another node.
     WrongClock,
@@ -65,7 +65,8 @@ pub enum FaultKind {
     IgnoredFsync,
     /// A standalone node starts once with an outdated, truncated or missing metadata log, which is then restored.
     ReplacedMetadata,
-    /// The same record of the topic of [`Workload::UncleanElections`] is corrupted or deleted on any subset of the nodes.
+    /// The same record of the topic of [`Workload::UncleanElections`] is corrupted or deleted on any subset of the
+    /// nodes.
     CorruptReplicas,
     /// Some nodes start with the previous version. Nodes are restarted to upgrade them, or to downgrade them while
     /// another node still runs the previous version.
@@ -279,7 +280,6 @@ impl Plan {
             ("log.index.interval.bytes", number(&[500, 4_096])),
             ("log.cleaner.backoff.ms", "1000".to_owned()),
             ("log.cleaner.dedupe.buffer.size", "1048576".to_owned()),
-            ("offsets.retention.check.interval.ms", number(&[1_000, 600_000])),
         ];
         let mut workloads = choose(rng, &WORKLOADS, 3);
         workloads.extend(kinds.contains(&CorruptReplicas).then_some(Workload::UncleanElections));
@@ -289,6 +289,10 @@ impl Plan {
         // A node that runs with an outdated metadata log would accept the stale requests.
         workloads.retain(|workload| *workload != Workload::StaleRequests || !kinds.contains(&ReplacedMetadata));
         settings.extend(workloads.contains(&Workload::Configs).then(|| ("metadata.read.quorum", "true".to_owned())));
+        // This check deletes an empty group without offsets. Its epochs then start again, as in Kafka, but the checker
+        // identifies an assignment by its epoch.
+        let is_checked_often = rng.one_in(2) && !workloads.contains(&Workload::ConsumerGroup);
+        settings.extend(is_checked_often.then(|| ("offsets.retention.check.interval.ms", "1000".to_owned())));
         settings.extend((nodes > 1).then(|| ("controller.quorum.bootstrap.servers", servers.join(","))));
         // During an upgrade, a partition that is reduced to one replica gets no removal bound (decision 0050).
         let min_replicas = if upgrades { nodes.min(2) } else { 1 };
@@ -328,8 +332,8 @@ impl Plan {
             let fault = Fault::Down { node, outage: Outage::Crash(CrashMode::Process), damage: None };
             faults.push(ScheduledFault { at_ms: 0, until_ms: rng.below(self.duration_ms), fault });
         }
-        // Corruption has the most variants and an upgrade has several steps, so they are chosen more often.
-        let weight = |kind: &FaultKind| if matches!(kind, CorruptFiles | Upgrade) { 3 } else { 1 };
+        // The kinds with many variants or several steps are chosen more often.
+        let weight = |kind: &FaultKind| if matches!(kind, CorruptFiles | FailingDisk | Upgrade) { 3 } else { 1 };
         let kinds: Vec<_> = self.kinds.iter().flat_map(|kind| vec![*kind; weight(kind)]).collect();
         // Some runs make long progress between faults, and in others many faults overlap.
         let max_interval_ms = 500 + rng.below(4_000);
@@ -409,14 +413,16 @@ impl Plan {
                     DiskCall::Entry,
                 ]);
                 let path = *rng.pick(&["", "", "audited", "compacted", "__meta", "checkpoint", "snapshot", "index"]);
-                let after = rng.below(20) >> rng.below(4);
-                let ((call, path), after) =
-                    if rng.one_in(2) { (*rng.pick(&RARE_CALLS), after / 8) } else { ((call, path), after) };
-                // A failed fsync can lose records that were acknowledged before they were flushed.
-                let call = if self.is_async && !self.bad_nodes.contains(&node) { DiskCall::Read } else { call };
+                let (is_rare, times) = (rng.one_in(2), *rng.pick(&[1, u64::MAX]));
+                let (call, path) = if is_rare { *rng.pick(&RARE_CALLS) } else { (call, path) };
+                let after = if is_rare { 0 } else { rng.below(20) >> rng.below(4) };
                 let failure = if call == DiskCall::Write && rng.one_in(2) { Failure::NoSpace } else { Failure::Eio };
-                let times = *rng.pick(&[1, u64::MAX]);
-                vec![Fault::FailingDisk { node, path, call, failure, after, times }]
+                let fault = |node| {
+                    // A failed fsync can lose records that were acknowledged before they were flushed.
+                    let call = if self.is_async && !self.bad_nodes.contains(&node) { DiskCall::Read } else { call };
+                    Fault::FailingDisk { node, path, call, failure, after, times }
+                };
+                (0..self.nodes).filter(|other| is_rare || *other == node).map(fault).collect()
             }
             WrongClock => {
                 let node = self.bad_nodes.first().copied().filter(|_| !rng.one_in(4)).unwrap_or(node);
@@ -433,7 +439,10 @@ impl Plan {
             IgnoredFsync => vec![Fault::IgnoredFsync { node: *rng.pick(&self.bad_nodes) }],
             ReplacedMetadata => vec![Fault::ReplacedMetadata],
             CorruptReplicas => {
-                let damage = Damage::Record { offset: Offset(rng.below(20) as i64), deletes_segment: rng.one_in(4) };
+                let damage = Damage::Record {
+                    offset: Offset((rng.below(20) >> rng.below(4)) as i64),
+                    deletes_segment: rng.one_in(4),
+                };
                 let outage = *rng.pick(&[Outage::Shutdown, Outage::Crash(CrashMode::Process)]);
                 let count = count.max(*rng.pick(&[1, self.nodes]));
                 let nodes = subset(rng, self.nodes, count).into_iter();

@@ -185,10 +185,11 @@ impl Simulation<'_> {
         self.set_faults(Vec::new())
     }
 
-    /// Runs the cluster until `is_done`, or fails with `violation` when the liveness bound is exceeded.
+    /// Runs the cluster until `is_done` and no broker is shutting down, or fails with `violation` when the liveness
+    /// bound is exceeded.
     fn wait_until(&mut self, violation: &str, is_done: impl Fn(&Cluster) -> bool) -> Result<(), String> {
         let deadline_ms = self.cluster.now_ms() + LIVENESS_BOUND_MS;
-        while !is_done(&self.cluster) {
+        while !is_done(&self.cluster) || self.faults.has_stopping_node() {
             if self.cluster.now_ms() >= deadline_ms {
                 return Err(format!("{violation} within {LIVENESS_BOUND_MS} ms\n{}", self.describe()));
             }

@@ -9,7 +9,7 @@ use std::io;
 use std::sync::Arc;
 
 use chronik_env::fs::is_resource_exhausted;
-use chronik_protocol::types::{BrokerId, Offset, PartitionId};
+use chronik_protocol::types::{Offset, PartitionId};
 use chronik_storage::checkpoint::{self, CheckpointError};
 use chronik_storage::{CheckpointedOffsets, LastShutdown};
 use parking_lot::Mutex;
@@ -218,6 +218,7 @@ pub(crate) mod tests {
     use chronik_env::random::Random;
     use chronik_env::real;
     use chronik_env::sim_disk::{CrashMode, SimDisk};
+    use chronik_protocol::types::BrokerId;
     use chronik_protocol::types::{PartitionKey, TopicId};
 
     use super::*;

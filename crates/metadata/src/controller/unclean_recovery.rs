@@ -178,7 +178,8 @@ impl UncleanRecovery {
 
 impl EntryBuilder<'_> {
     /// Stores the reports for leaderless partitions, and removes incomplete replicas from the ISR and ELR of the other
-    /// partitions. An incomplete replica that is in neither gets a new leader epoch. Ignores reports with a stale broker epoch or leader epoch.
+    /// partitions. An incomplete replica that is in neither gets a new leader epoch. Ignores reports with a stale
+    /// broker epoch or leader epoch.
     pub(super) fn report_logs(
         &mut self,
         request: ReportLogs,

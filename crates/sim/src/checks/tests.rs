@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use chronik_metadata::error::RegisterBrokerError;
 use chronik_metadata::record::{
-    BrokerList, ClusterCreated, Config, ControllerElected, Id, OffsetCommit, PartitionChange, PartitionOffset,
-    PartitionRecord, ProducerIds, QuorumMember, Record, RegisterBroker, RemoveTopic, TopicOffsets, TopicRecord,
+    BrokerList, ClusterCreated, Config, ControllerElected, FeatureLevel, Id, OffsetCommit, PartitionChange,
+    PartitionOffset, PartitionRecord, ProducerIds, QuorumMember, Record, RegisterBroker, RemoveTopic, TopicOffsets,
+    TopicRecord,
 };
 use chronik_metadata::request::{HeartbeatResponse, RegisteredBroker};
 use chronik_metadata::{Image, Response};
@@ -195,6 +196,17 @@ fn voters(entries: &[(i32, &[u64])]) -> Vec<(i32, Vec<Record>)> {
     log()[..1].iter().cloned().chain(entries.iter().map(entry)).collect()
 }
 
+/// Checks a cluster at the given feature level in which a broker supports only level 1.
+fn check_old_broker(level: u32) -> Vec<String> {
+    let mut log = log()[..2].to_vec();
+    log.push((1, vec![Record::FeatureLevel(FeatureLevel { level })]));
+    let mut checker = MetadataChecker::default();
+    checker.old_nodes.insert(BrokerId(1), 1);
+    let mut violations = checker.append_committed("cluster", &entries(&log));
+    violations.extend(images(&log).iter().flat_map(|image| checker.observe(NODE, 1, image)));
+    violations
+}
+
 fn check_voter_changes(changes: &[(i32, &[u64])]) -> Vec<String> {
     MetadataChecker::default().append_committed("cluster", &entries(&voters(changes)))
 }
@@ -266,6 +278,7 @@ fn injected_violations() -> Vec<(&'static str, Vec<String>)> {
         ("M11", check_voter_changes(&[(1, &[1]), (1, &[2]), (2, &[3])])),
         ("M12", check_appended(vec![vec![remove(), topic(2)]])),
         ("M13", check_images(&backwards, &[])),
+        ("M14", check_old_broker(2)),
         ("G1", check_appended(vec![vec![commit(4)]])),
         ("G1", check_group(|group| group.committed(0).check_read(5, 4))),
         ("G2", check_group(|_| check_stale_commit(1, 0))),
@@ -299,6 +312,7 @@ fn valid_histories_have_no_violations() {
         Ok(())
     );
     assert_eq!(check_voter_changes(&[(1, &[1]), (1, &[2]), (1, &[3]), (2, &[]), (2, &[4])]), [""; 0]);
+    assert_eq!(check_old_broker(1), [""; 0]);
     assert_eq!(check_group_request(1, 1), [""; 0]);
     assert_eq!(
         check_group(|group| group.record_assignment(0, "two", 2, 2_400, 2_500)),

@@ -95,7 +95,8 @@ fn update_register(run: &RunContext, topic: &str, update: impl FnMut(&mut Regist
     run.history.lock().configs.get_mut(topic).into_iter().for_each(update);
 }
 
-/// Sets a config of the resource with the given type and name. Returns the error code, or `None` if there was no response.
+/// Sets a config of the resource with the given type and name. Returns the error code, or `None` if there was no
+/// response.
 pub(super) async fn set(client: &mut Client, resource: (i8, &str), key: &'static str, value: String) -> Option<i16> {
     const SET: i8 = 0;
     let config = AlterableConfig::default()

@@ -51,8 +51,8 @@ pub struct RunContext {
     pub plan: Arc<Plan>,
     /// The host name of the broker that the client sends requests to.
     pub broker: String,
-    /// The host names of all brokers that stay in the cluster, used to find partition leaders and group coordinators. Empty if the client only
-    /// uses `broker`.
+    /// The host names of all brokers that stay in the cluster, used to find partition leaders and group coordinators.
+    /// Empty if the client only uses `broker`.
     pub peers: Arc<[String]>,
     /// The topic whose records are checked from producer to consumer.
     pub topic: &'static str,
