@@ -74,6 +74,7 @@ impl LogDirs {
             // The replica was removed, assigned to this broker again, and removed again before the first deletion
             // finished.
             io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::AlreadyExists => {
+                self.dir.disk().sync_dir(self.dir.path())?;
                 self.dir.disk().remove_dir_all(&to)?;
                 self.dir.disk().rename(&from, &to)
             }
@@ -124,7 +125,7 @@ impl LogDirs {
         // Each directory is deleted by a separate job, one at a time, so that deleting a large topic does not starve
         // other blocking jobs.
         if removals.len() == 1 {
-            remove_first(self.env.tasks.clone(), self.dir.disk().clone(), self.removals.clone());
+            remove_first(self.env.tasks.clone(), self.dir.disk().clone(), self.removals.clone(), 0);
         }
     }
 
@@ -134,11 +135,22 @@ impl LogDirs {
 }
 
 /// Schedules a background job that deletes the first directory in the deletion queue and then schedules the job for the
-/// next directory.
-fn remove_first(tasks: Arc<dyn Tasks>, disk: Arc<dyn Disk>, removals: Arc<Mutex<VecDeque<PathBuf>>>) {
+/// next directory. The new names of the first `durable` directories are known to be flushed.
+fn remove_first(
+    tasks: Arc<dyn Tasks>,
+    disk: Arc<dyn Disk>,
+    removals: Arc<Mutex<VecDeque<PathBuf>>>,
+    mut durable: usize,
+) {
     tasks.clone().run_on(Pool::LogIo, Box::new(move || {
         let Some(path) = removals.lock().front().cloned() else { return };
-        if let Err(e) = disk.remove_dir_all(&path)
+        // A power loss could otherwise undo the rename, and leave a partition directory with only some of its files.
+        let mut flushed = Ok(());
+        if let Some(parent) = path.parent().filter(|_| durable == 0) {
+            let renamed = removals.lock().iter().take_while(|queued| queued.parent() == Some(parent)).count();
+            flushed = disk.sync_dir(parent).inspect(|()| durable = renamed);
+        }
+        if let Err(e) = flushed.and_then(|()| disk.remove_dir_all(&path))
             && e.kind() != io::ErrorKind::NotFound
         {
             error!(dir = %path.display(), "cannot delete a directory that is no longer in use; its files still use disk space: {e}");
@@ -149,7 +161,7 @@ fn remove_first(tasks: Arc<dyn Tasks>, disk: Arc<dyn Disk>, removals: Arc<Mutex<
             removals.is_empty()
         };
         if !is_done {
-            remove_first(tasks, disk, removals);
+            remove_first(tasks, disk, removals, durable.saturating_sub(1));
         }
     }));
 }

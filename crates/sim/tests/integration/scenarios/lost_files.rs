@@ -322,3 +322,22 @@ fn leader_epoch_exceeds_all_seen_epochs_after_losing_an_entry() {
     });
     assert!(epoch > seen, "leader epoch {epoch} should be higher than epoch {seen}, which clients have seen");
 }
+
+/// A later topic with the same name could not tell a partly deleted directory from its own.
+#[test]
+fn power_loss_during_a_deletion_leaves_no_directory_without_its_topic_id() {
+    let disk = disk();
+    populate_topic(&disk, "t", 3);
+    let running = disk.clone();
+    simulate(&disk, &[], async move |broker| {
+        Client::connect(&broker).await.delete("t").await;
+        let is_left = |name: &String| name == "t-0" || name.ends_with("-delete");
+        while running.names(Path::new("/data")).unwrap().iter().any(is_left) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        for seed in 0..100 {
+            let files = read_files(&running.image(CrashMode::KeepSubset, seed), "/data/t-0");
+            assert!(files.is_empty() || files.contains_key("partition.metadata"), "{:?}", files.keys());
+        }
+    });
+}
