@@ -7,7 +7,9 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use chronik_env::clock::Clock;
 use chronik_env::task::Tasks;
+use chronik_metadata::Image;
 use chronik_metadata::cluster_time::{ClockReport, ClusterTime, REPORT_INTERVAL_MS, TimeEstimate};
+use chronik_metadata::feature_level::Feature;
 use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::types::BrokerId;
 use chronik_quorum::ControllerHandle;
@@ -70,8 +72,9 @@ impl ClusterClock {
     }
 
     async fn synchronize(self: Arc<Self>, node_id: BrokerId, controller: ControllerHandle) {
+        let is_needed = |image: &Arc<Image>| image.quorum().next().is_some() && image.supports(Feature::ClusterTime);
         // The wait cannot fail, because the metadata log keeps the channel of images open.
-        let _ = controller.log().subscribe_cluster().wait_for(|image| image.quorum().next().is_some()).await;
+        let _ = controller.log().subscribe_cluster().wait_for(is_needed).await;
         let (mut leaders, mut was_wrong) = (controller.log().subscribe_leader(), false);
         // A failed log never finds a controller again. If startup replaces the log, it also starts a new task.
         while !controller.log().has_failed() {

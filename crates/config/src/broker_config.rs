@@ -188,6 +188,9 @@ pub struct BrokerConfig {
     pub groups: GroupsConfig,
     /// Topics to create at startup if they do not exist (`KAFKA_CREATE_TOPICS`).
     pub initial_topics: Vec<InitialTopic>,
+    /// The highest feature level that the node claims to support, if a test runs it as an earlier version. It is not a
+    /// setting.
+    pub supported_feature_level: Option<u32>,
     /// The cluster ID from `CLUSTER_ID`. A new data directory is formatted with this ID, and an existing one must match
     /// it. If `None`, a new cluster gets a random ID.
     pub cluster_id: Option<String>,
@@ -330,6 +333,7 @@ impl BrokerConfig {
             producer_id_expiration_ms: settings.long("producer.id.expiration.ms"),
             groups: GroupsConfig::resolve(settings)?,
             initial_topics: Vec::new(),
+            supported_feature_level: None,
             cluster_id: None,
         })
     }

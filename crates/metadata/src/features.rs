@@ -11,7 +11,7 @@ pub const METADATA_VERSION: &str = "metadata.version";
 
 /// A feature flag that this version of Chronik supports.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Feature {
+pub struct KafkaFeature {
     /// The feature name, such as `group.version`.
     pub name: &'static str,
     /// The supported levels. Level 0 means that the feature is disabled.
@@ -22,12 +22,12 @@ pub struct Feature {
 }
 
 /// All supported features, sorted by name. Kafka's other features control functionality that Chronik does not have.
-pub const FEATURES: &[Feature] = &[
-    Feature { name: GROUP_VERSION, supported: 0..=1, default_level: 1 },
-    Feature { name: METADATA_VERSION, supported: 30..=30, default_level: 30 },
+pub const FEATURES: &[KafkaFeature] = &[
+    KafkaFeature { name: GROUP_VERSION, supported: 0..=1, default_level: 1 },
+    KafkaFeature { name: METADATA_VERSION, supported: 30..=30, default_level: 30 },
 ];
 
 /// Returns the feature with this name, or `None` if it is not supported.
-pub fn feature(name: &str) -> Option<&'static Feature> {
+pub fn feature(name: &str) -> Option<&'static KafkaFeature> {
     FEATURES.iter().find(|feature| feature.name == name)
 }

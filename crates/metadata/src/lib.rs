@@ -35,6 +35,7 @@ pub mod cluster_time;
 pub mod controller;
 pub mod entry;
 pub mod error;
+pub mod feature_level;
 pub mod features;
 pub mod hash;
 mod ids;

@@ -3,6 +3,7 @@
 //! Records are written to the log in an [`entry`](crate::entry). Each record consists of an envelope, with the type
 //! (u16, big-endian) and version (u8), followed by a protobuf payload. Unknown protobuf fields are skipped. An unknown
 //! record type or version is an error, because skipping the record would make the images of different nodes diverge.
+//! A new type or field therefore needs a new level in [`crate::feature_level`].
 //!
 //! Type numbers are grouped by tens and never reused: 0 cluster, 10 brokers, 20 topics, 30 configs, 40 producer IDs, 50
 //! groups and offsets, 60 transactions, 70 users, ACLs and quotas.
@@ -32,10 +33,6 @@ pub use self::groups::{
     OffsetCommit, OwnedPartitions, PartitionOffset, RemoveConsumerMembers, RemoveGroup, RemoveOffsets, TopicOffsets,
     TopicPartitions,
 };
-
-/// The highest metadata feature level that this version of Chronik reads and writes. It gates new record types, like
-/// Kafka's `metadata.version` (KIP-584).
-pub const FEATURE_LEVEL: u32 = 1;
 
 /// The size in bytes of the record type and version that precede the payload.
 pub const ENVELOPE_LEN: usize = 3;
@@ -136,7 +133,7 @@ pub struct ClusterCreated {
     pub created_ms: i64,
 }
 
-/// A record that sets the feature level of the metadata format; see [`FEATURE_LEVEL`].
+/// A record that sets the feature level of the metadata format; see [`crate::feature_level`].
 #[derive(Clone, Copy, PartialEq, Eq, Message, Serialize)]
 pub struct FeatureLevel {
     /// The new feature level.

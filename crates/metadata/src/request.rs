@@ -30,6 +30,7 @@ use crate::error::{
     ElectLeaderError, GroupError, JoinQuorumError, LimitError, ReassignmentError, RegisterBrokerError, SetConfigsError,
     UnregisterBrokerError, UpdateFeaturesError,
 };
+use crate::feature_level::base_level;
 pub use crate::image::ConfigResource;
 use crate::image::Fingerprint;
 use crate::record::{AclRecord, DelegationTokenRecord, Endpoint, QuorumMember};
@@ -363,6 +364,9 @@ pub struct JoinQuorum {
     /// Whether the data directory is new, so that it has none of the data that a node with this ID had before.
     #[serde(default)]
     pub is_empty: bool,
+    /// The highest feature level that the node supports.
+    #[serde(default = "base_level")]
+    pub supported_level: u32,
 }
 
 /// The response to a successful [`JoinQuorum`] request.
@@ -551,6 +555,9 @@ pub struct RegisterBroker {
     #[serde(default)]
     #[serde(rename = "replaces")]
     pub previous_epoch: Option<i64>,
+    /// The highest feature level that the broker supports.
+    #[serde(default = "base_level")]
+    pub supported_level: u32,
 }
 
 /// The response to a successful broker registration.
@@ -558,9 +565,6 @@ pub struct RegisterBroker {
 pub struct RegisteredBroker {
     /// The broker epoch, which increases each time the broker with this ID restarts and registers again.
     pub broker_epoch: i64,
-    /// Whether the controller tells nodes the cluster's time (decision 0048). A controller of an earlier version does not.
-    #[serde(default)]
-    pub keeps_time: bool,
 }
 
 /// A broker's periodic heartbeat, which reports its metadata offset and desired state to the controller (KIP-631).
@@ -586,6 +590,9 @@ pub struct BrokerHeartbeat {
     /// The latency of the broker's recent fsyncs.
     #[serde(default)]
     pub sync_latency: SyncLatency,
+    /// The highest feature level that the broker supports.
+    #[serde(default = "base_level")]
+    pub supported_level: u32,
 }
 
 /// The range of a broker's fsync latency over the last four seconds. An fsync that has not returned counts with its

@@ -10,8 +10,9 @@
 use chronik_protocol::types::{LeaderEpoch, Offset};
 
 use crate::entry;
+use crate::feature_level::LATEST_LEVEL;
 use crate::image::Image;
-use crate::record::{FEATURE_LEVEL, Record, RecordError};
+use crate::record::{Record, RecordError};
 
 /// The snapshot format version. Decoding fails for any other version.
 pub const FORMAT: u16 = 1;
@@ -39,7 +40,7 @@ pub enum SnapshotError {
     },
     /// The feature level is higher than this version of Chronik supports.
     #[error(
-        "unsupported metadata feature level {found} (supported: up to {FEATURE_LEVEL}): the snapshot was written by \
+        "unsupported metadata feature level {found} (supported: up to {LATEST_LEVEL}): the snapshot was written by \
          a newer version of Chronik"
     )]
     FeatureLevel {
@@ -182,7 +183,7 @@ pub fn decode_header(bytes: &[u8]) -> Result<SnapshotHeader, SnapshotError> {
 /// Returns [`SnapshotError`] if the snapshot is truncated or corrupt, or was written by a newer version of Chronik.
 pub fn decode(bytes: &[u8]) -> Result<Image, SnapshotError> {
     let (header, end) = (verify(bytes)?, bytes.len() - CRC_LEN);
-    if header.feature_level > FEATURE_LEVEL {
+    if header.feature_level > LATEST_LEVEL {
         return Err(SnapshotError::FeatureLevel { found: header.feature_level });
     }
     let mut image = Image::empty_at(header.last_offset, header.epoch);

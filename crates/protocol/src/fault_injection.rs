@@ -37,11 +37,13 @@ pub enum Fault {
     NoMetadataReserve,
     /// Each node uses its own wall clock, even if the other nodes disagree with it.
     LocalClockTrusted,
+    /// The controller raises the feature level although an offline node may run an earlier version.
+    FeatureLevelRaisedEarly,
 }
 
 impl Fault {
     /// All faults that can be injected.
-    pub const ALL: [Fault; 13] = [
+    pub const ALL: [Fault; 14] = [
         Fault::ProducersUnknownToNewLeader,
         Fault::DeletedTopicLogReused,
         Fault::ElectionIgnoresLogs,
@@ -55,6 +57,7 @@ impl Fault {
         Fault::CommittedOffsetUnconfirmed,
         Fault::NoMetadataReserve,
         Fault::LocalClockTrusted,
+        Fault::FeatureLevelRaisedEarly,
     ];
 }
 

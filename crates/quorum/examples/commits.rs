@@ -12,6 +12,7 @@ use std::time::Instant;
 
 use chronik_env::Env;
 use chronik_env::real::{self, Options};
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::{
     Activate, CommitOffsets, CreateTopics, JoinQuorum, NewOffset, NewTopic, RegisterBroker, TopicDefaults,
@@ -92,7 +93,15 @@ async fn restart_ms(env: &Env, dir: &Path, writer: Writer) -> f64 {
     if writer == Writer::Raft {
         // The first request to join only makes this node the single voter.
         let (node_id, directory_id, host) = (2, Uuid::from_u128(2), String::new());
-        let join = JoinQuorum { node_id, directory_id, host, port: 0, has_log: false, is_empty: true };
+        let join = JoinQuorum {
+            node_id,
+            directory_id,
+            host,
+            port: 0,
+            has_log: false,
+            is_empty: true,
+            supported_level: LATEST_LEVEL,
+        };
         wait(Some(controller.queue(Request::JoinQuorum(join)))).await;
     }
     controller.shutdown().await;
@@ -146,6 +155,7 @@ async fn prepare(controller: &ControllerHandle) -> TopicId {
         endpoints: vec![],
         rack: None,
         previous_epoch: None,
+        supported_level: LATEST_LEVEL,
     };
     controller.register_broker(broker).await.expect("the controller responds").expect("the broker is registered");
     let topic =

@@ -28,6 +28,8 @@
 //!     visible_nodes: Default::default(),
 //!     quorum: None,
 //!     is_copy: false,
+//!     supported_level: 1,
+//!     cluster_level: 0,
 //! };
 //! let action = |response| decide(&node(1, None), false, &[("broker-2:9092".to_owned(), response)]);
 //!

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use chronik_consensus::MemberId;
 use chronik_metadata::Image;
 use chronik_metadata::error::JoinQuorumError;
+use chronik_metadata::feature_level::{FeatureLevelError, base_level};
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::{JoinQuorum, JoinedQuorum, Request, Response};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
@@ -44,6 +45,12 @@ pub struct DiscoveryInfo {
     /// Whether the node is starting on a copy of its metadata log, which may be outdated.
     #[serde(default)]
     pub is_copy: bool,
+    /// The highest feature level that the node supports.
+    #[serde(default = "base_level")]
+    pub supported_level: u32,
+    /// The feature level of the node's cluster, or 0 if the node does not know it.
+    #[serde(default)]
+    pub cluster_level: u32,
 }
 
 /// The quorum membership according to one member's metadata image. Of two views, the one with the greater (`epoch`,
@@ -286,6 +293,10 @@ pub fn decide(own: &DiscoveryInfo, had_quorum: bool, responses: &[(String, Optio
             own.node_id
         ));
     }
+    let (level, supported) = (responding().map(|(_, response)| response.cluster_level).max(), own.supported_level);
+    if let Some(level) = level.filter(|level| *level > supported) {
+        return FormationAction::Refuse(FeatureLevelError::NodeTooOld { level, supported }.to_string());
+    }
     if let Some((_, cluster)) = known_cluster {
         let member = responding().find(|(_, response)| response.cluster_id.is_some());
         return match member {
@@ -360,6 +371,8 @@ mod tests {
             visible_nodes: visible_nodes.iter().copied().map(directory).collect(),
             quorum: None,
             is_copy: false,
+            supported_level: 1,
+            cluster_level: 0,
         }
     }
 
@@ -418,6 +431,15 @@ mod tests {
         // Two standalone nodes cannot form a cluster even if they have the same cluster ID, because their metadata logs
         // are unrelated.
         assert!(matches!(action_for(old, &[Some(node(1, Some("c"), &[]))]), FormationAction::Refuse(_)));
+    }
+
+    #[test]
+    fn node_that_is_too_old_for_the_cluster_refuses_to_join() {
+        let action = |cluster_level| {
+            action_for(node(1, None, &[1]), &[Some(DiscoveryInfo { cluster_level, ..node(2, Some("c"), &[]) })])
+        };
+        assert_eq!(action(1), FormationAction::Join("c".to_owned()));
+        assert!(matches!(action(2), FormationAction::Refuse(reason) if reason.ends_with("upgrade this node")));
     }
 
     #[test]

@@ -77,6 +77,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
             min_log_ends: vec![(chronik_protocol::Uuid::from_u128(5), 7)],
         }),
         is_copy: false,
+        supported_level: 1,
+        cluster_level: 0,
     };
     let other_seeds =
         [b"\x01\0\0\0\x07\0\0\0\x07yes\0\0\0\x04\0\0\0\x08".to_vec(), [b"\x02", &info.encode()[..]].concat(), vec![3]];

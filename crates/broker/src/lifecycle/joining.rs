@@ -57,6 +57,10 @@ pub(crate) struct JoiningNode {
     pub(crate) has_served: bool,
     /// Whether the data directory contains partition logs, regardless of the state of the metadata log.
     pub(crate) has_records: bool,
+    /// Highest feature level that this node supports.
+    pub(crate) supported_level: u32,
+    /// Highest feature level that this node and the nodes with which it bootstraps a cluster all support.
+    pub(crate) initial_level: u32,
 }
 
 /// Reason for stopping when the local metadata records that this node was removed from the cluster.
@@ -67,7 +71,7 @@ impl JoiningNode {
         let HostPort { host, port } = self.address.clone();
         let (node_id, directory_id) = (self.node_id, self.directory_id);
         let is_empty = !self.has_served && !self.has_records;
-        JoinQuorum { node_id, directory_id, host, port, has_log, is_empty }
+        JoinQuorum { node_id, directory_id, host, port, has_log, is_empty, supported_level: self.supported_level }
     }
 
     /// Builds the information that this node reports to other nodes while they look for a cluster to join or form.
@@ -83,6 +87,8 @@ impl JoiningNode {
             visible_nodes: BTreeSet::new(),
             quorum: None,
             is_copy: false,
+            supported_level: self.supported_level,
+            cluster_level: 0,
         }
     }
 
@@ -185,6 +191,8 @@ fn bootstrap_cluster(
     dir: &DataDir,
     discovered: &[DiscoveryInfo],
 ) -> Result<Membership, StartError> {
+    node.initial_level =
+        discovered.iter().map(|other| other.supported_level.max(1)).fold(node.supported_level, u32::min);
     if node.node_id == -1 {
         let is_taken = |id: &i32| discovered.iter().any(|other| other.node_id == *id);
         node.node_id = (1..).find(|id| !is_taken(id)).unwrap_or(1);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_env::task::{Pool, blocking_on};
+use chronik_metadata::feature_level::Feature;
 use chronik_metadata::request::{LogReport, ReportLogs};
 use chronik_metadata::{Image, Partition};
 use chronik_protocol::types::PartitionKey;
@@ -41,6 +42,8 @@ impl BrokerLifecycle {
     pub(super) async fn report_logs(&self) {
         let (mut images, mut leader) =
             (self.controller.log().subscribe_cluster(), self.controller.log().subscribe_leader());
+        // The wait cannot fail, because the metadata log keeps the channel of images open.
+        let _ = images.wait_for(|image| image.supports(Feature::LogReports)).await;
         let (mut leaderless, mut reported_to) = (Leaderless::default(), None);
         let (mut check_at, mut repeat_at) = (Instant::now(), Instant::now());
         loop {

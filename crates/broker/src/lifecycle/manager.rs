@@ -256,6 +256,7 @@ impl BrokerLifecycle {
             fingerprint: self.controller.log().fingerprint(),
             disk,
             sync_latency,
+            supported_level: self.node.supported_level,
         };
         let sent_ms = self.env.clock.monotonic_ms();
         let Ok(Ok(response)) = timeout(self.heartbeat_interval, self.controller.heartbeat(heartbeat)).await else {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use chronik_config::{BrokerConfig, HostPort, Listener};
 use chronik_env::Env;
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::record::Endpoint;
 use chronik_metadata::request::{RegisterBroker, RegisteredBroker};
 use chronik_protocol::Uuid;
@@ -25,8 +26,6 @@ pub(crate) struct BrokerEpochs {
     /// The epoch of the registration that this one replaced, or -1 if there was none. It equals `current` if the
     /// request was repeated after it had taken effect.
     pub(crate) previous: i64,
-    /// Whether the controller that accepted the registration provides the cluster's time.
-    pub(crate) has_cluster_time: bool,
 }
 
 /// The broker's registration request. Its endpoints and IDs are fixed for the lifetime of the process.
@@ -48,6 +47,7 @@ impl Registration {
             endpoints: endpoints.collect(),
             rack: config.rack.clone(),
             previous_epoch: None,
+            supported_level: config.supported_feature_level.unwrap_or(LATEST_LEVEL),
         })
     }
 
@@ -70,12 +70,8 @@ impl Registration {
             let replaces = controller.image().broker(node_id).map_or(-1, |broker| broker.epoch);
             let request = RegisterBroker { previous_epoch: Some(replaces), ..request.clone() };
             let (reason, is_final) = match controller.register_broker(request).await {
-                Ok(Ok(RegisteredBroker { broker_epoch, keeps_time })) => {
-                    return Ok(BrokerEpochs {
-                        current: broker_epoch,
-                        previous: replaces,
-                        has_cluster_time: keeps_time,
-                    });
+                Ok(Ok(RegisteredBroker { broker_epoch })) => {
+                    return Ok(BrokerEpochs { current: broker_epoch, previous: replaces });
                 }
                 Ok(Err(e)) => (e.to_string(), !e.is_retriable()),
                 // The controller is out of disk space or file descriptors. If it is another node, a retry can succeed,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use chronik_config::TopicConfig;
 use chronik_env::task::{Pool, blocking_on};
 use chronik_metadata::Image;
+use chronik_metadata::feature_level::Feature;
 use chronik_metadata::request::{CompactedReplica, ReportCompaction};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionKey};
 use chronik_storage::compaction::CompactionOptions;
@@ -44,6 +45,9 @@ impl LogCleaner {
         let shared = partitions.clone();
         let compacted = blocking_on(&*partitions.env.tasks, Pool::Background, move || shared.compact()).await;
         let Some(progress) = compacted else { return };
+        if !partitions.controller.image().supports(Feature::RemovalBounds) {
+            return;
+        }
         self.log_blocked(&progress);
         let epoch = partitions.controller.image().epoch();
         self.reported.retain(|key, (sent_in, sent)| *sent_in == epoch && progress.replicas.get(key) == Some(&*sent));

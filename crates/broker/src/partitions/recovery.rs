@@ -11,9 +11,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use chronik_config::FlushMode;
 use chronik_env::Env;
 use chronik_env::task::blocking;
 use chronik_metadata::controller::RECOVERY_EPOCH_BUMP;
+use chronik_metadata::feature_level::Feature;
 use chronik_metadata::request::RaiseLeaderEpochs;
 use chronik_metadata::{Image, Partition, Topic};
 use chronik_protocol::types::{PartitionId, PartitionKey, TopicName};
@@ -69,6 +71,19 @@ impl Partitions {
     fn unclean_leaders(&self, image: &Image) -> Vec<PartitionKey> {
         let mut keys = self.led_partitions(image);
         keys.retain(|key| self.dir.unclean().start_mode(*key) == LastShutdown::Unclean);
+        keys
+    }
+
+    /// Returns the partitions whose ELR this broker must ask to leave, because it may have lost unflushed records and
+    /// elections do not compare logs yet.
+    fn elrs_to_leave(&self, image: &Image) -> Vec<PartitionKey> {
+        if image.supports(Feature::LogReports) {
+            return Vec::new();
+        }
+        let is_async = |topic: &Topic| self.topic_config(image, topic.name()).flush_mode == FlushMode::Async;
+        let mut keys = self.elr_partitions(image);
+        keys.retain(|key| self.dir.unclean().start_mode(*key) == LastShutdown::Unclean);
+        keys.retain(|key| image.topic_by_id(key.topic_id).is_some_and(is_async));
         keys
     }
 
@@ -186,7 +201,7 @@ pub(crate) async fn recover(
         let highest = highest.map(|metadata| metadata.leader_epoch).max().unwrap_or(-1);
         (all, highest.saturating_add(RECOVERY_EPOCH_BUMP))
     } else {
-        (queue.partitions.unclean_leaders(&image), -1)
+        ([queue.partitions.unclean_leaders(&image), queue.partitions.elrs_to_leave(&image)].concat(), -1)
     };
     for chunk in to_bump.chunks(PARTITIONS_PER_REQUEST) {
         bump_epochs(controller, queue.partitions.epoch_bump_request(chunk, above), max_wait).await?;

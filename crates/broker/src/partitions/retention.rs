@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_env::task::{Pool, blocking_on};
+use chronik_metadata::feature_level::Feature;
 use chronik_metadata::request::{ChangeLogStart, Request};
 use chronik_metadata::{Image, Topic};
 use chronik_protocol::types::{PartitionId, PartitionKey};
@@ -114,9 +115,12 @@ impl Partitions {
     /// periodically.
     pub(crate) async fn advance_log_starts(self: &Arc<Self>) {
         let proposed: Vec<_> = std::mem::take(&mut *self.log_starts.proposed.lock()).into_values().collect();
-        for chunk in proposed.chunks(LOG_STARTS_PER_REQUEST) {
+        let is_batched = self.controller.image().supports(Feature::CommittedLogStarts);
+        for chunk in proposed.chunks(if is_batched { LOG_STARTS_PER_REQUEST } else { 1 }) {
+            let request =
+                if is_batched { Request::ChangeLogStarts(chunk.to_vec()) } else { Request::ChangeLogStart(chunk[0]) };
             // The controller rejects single changes only if their partition has a new leader or was deleted.
-            if let Err(e) = self.controller.submit(Request::ChangeLogStarts(chunk.to_vec())).await {
+            if let Err(e) = self.controller.submit(request).await {
                 warn!("retention cannot advance log start offsets; retrying at the next retention run: {e}");
                 break;
             }

@@ -83,6 +83,8 @@ mod tests {
             visible_nodes: [].into(),
             quorum: Some(QuorumView { offset: 100, own_id: Some(7), ..QuorumView::default() }),
             is_copy: false,
+            supported_level: 1,
+            cluster_level: 0,
         });
         let mut host_at = |offset, host: &str| {
             let member =

@@ -346,7 +346,8 @@ impl Peers {
         // A node that has lost entries does not vote, so forced recovery must not count it toward a majority.
         let intact_log = self.log.load_full().filter(|log| !log.has_lost_entries());
         let quorum = intact_log.and_then(|log| QuorumView::from_image(&log.image(), info.directory_id));
-        Some(DiscoveryInfo { controller, quorum, ..info })
+        let cluster_level = self.log.load_full().map_or(0, |log| log.image().feature_level());
+        Some(DiscoveryInfo { controller, quorum, cluster_level, ..info })
     }
 
     /// Returns this node's cluster ID, or an empty string if the node does not belong to a cluster yet.

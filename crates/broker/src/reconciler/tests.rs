@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use chronik_coordinator::{JoinRequest, Protocol};
 use chronik_metadata::Image;
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::request::{
     BrokerHeartbeat, CommitOffsets, ConfigResource, CreateTopics, NewTopic, RaiseLeaderEpochs, RegisterBroker, Request,
     ResourceChanges, SetConfigs, TopicDefaults, UnregisterBroker,
@@ -126,6 +127,7 @@ fn groups_move_as_brokers_register_and_unregister() {
                 fingerprint: None,
                 disk: Default::default(),
                 sync_latency: Default::default(),
+                supported_level: LATEST_LEVEL,
             };
             controller
                 .heartbeat(heartbeat)
@@ -145,6 +147,7 @@ fn groups_move_as_brokers_register_and_unregister() {
                 endpoints: Vec::new(),
                 rack: None,
                 previous_epoch: None,
+                supported_level: LATEST_LEVEL,
             };
             let registered = controller
                 .register_broker(request)

@@ -12,6 +12,7 @@ use chronik_config::{BrokerConfig, HostPort};
 use chronik_env::Env;
 use chronik_metadata::Image;
 use chronik_metadata::controller::ControllerConfig;
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::Activate;
 use chronik_protocol::Uuid;
@@ -234,16 +235,7 @@ pub(super) async fn open(
     addresses: &[SocketAddr],
     incarnation_id: Uuid,
 ) -> Result<StartedMetadata, StartError> {
-    let rules = ControllerConfig {
-        limits: metadata_limits(),
-        broker_session_timeout_ms: config.broker_session_timeout_ms,
-        broker_replacement_timeout_ms: config.broker_replacement_timeout_ms,
-        unclean_leader_election_enable: config.unclean_leader_election_enable,
-        unclean_recovery_timeout_ms: config.unclean_recovery_timeout_ms,
-        leader_balance_interval_ms: config.leader_balance_interval_ms,
-        token_expiry_interval_ms: config.delegation_tokens.as_ref().map(|tokens| tokens.expiry_check_interval_ms),
-    };
-    let controller_options = ControllerOptions { rules, ..ControllerOptions::default() };
+    let supported_level = config.supported_feature_level.unwrap_or(LATEST_LEVEL);
     let seeds = seed_addresses(env, config);
     // The metadata log was durable below this offset when the broker last wrote its checkpoint files.
     let recovery_point = checkpoints.get(META, 0).recovery_point;
@@ -263,6 +255,8 @@ pub(super) async fn open(
             .map_err(StartError::Recovery)?
             .is_empty(),
         lost_log_cluster_id: None,
+        supported_level,
+        initial_level: supported_level,
     };
     OpenedLog::make_private(&*env.disk, &config.data_dir);
     let accepted_end = config.accepted_metadata_end;
@@ -276,6 +270,19 @@ pub(super) async fn open(
             None => options.recovery_point = 0,
         }
     };
+    let rules = ControllerConfig {
+        limits: metadata_limits(),
+        broker_session_timeout_ms: config.broker_session_timeout_ms,
+        broker_replacement_timeout_ms: config.broker_replacement_timeout_ms,
+        unclean_leader_election_enable: config.unclean_leader_election_enable,
+        unclean_recovery_timeout_ms: config.unclean_recovery_timeout_ms,
+        leader_balance_interval_ms: config.leader_balance_interval_ms,
+        token_expiry_interval_ms: config.delegation_tokens.as_ref().map(|tokens| tokens.expiry_check_interval_ms),
+        supported_level,
+        initial_level: node.initial_level,
+        expected_nodes: node.expected_nodes,
+    };
+    let controller_options = ControllerOptions { rules, ..ControllerOptions::default() };
     let HostPort { host, port } = node.address.clone();
     let activate = Activate {
         node_id: node.node_id,

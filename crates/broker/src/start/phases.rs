@@ -9,6 +9,7 @@ use chronik_env::Env;
 use chronik_env::block::BlockPool;
 use chronik_env::task::blocking;
 use chronik_metadata::Image;
+use chronik_metadata::feature_level::Feature;
 use chronik_quorum::ControllerHandle;
 
 use super::metadata::{self, StartedMetadata};
@@ -146,7 +147,7 @@ impl Node {
             if let Some(epochs) = epochs {
                 // The quorum has accepted this node's log, so the node no longer reports that the log is a copy.
                 network.peers.set_discovery_info(started.node.discovery_info(Some(dir.identity().cluster_id.as_str())));
-                if !epochs.has_cluster_time {
+                if !started.controller.image().supports(Feature::ClusterTime) {
                     self.clock.use_own_clock();
                 }
                 metadata::unless_failed(&started.controller, self.clock.wait_until_synchronized()).await?;

@@ -242,6 +242,8 @@ mod tests {
             visible_nodes: Default::default(),
             quorum: Some(QuorumView { epoch, offset, members: [1, 2, 3].into(), ..QuorumView::default() }),
             is_copy: false,
+            supported_level: 1,
+            cluster_level: 0,
         }
     }
 

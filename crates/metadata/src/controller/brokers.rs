@@ -66,7 +66,7 @@ impl EntryBuilder<'_> {
             registered_ms: self.now_ms,
             state_change_offset,
         })])?;
-        Ok(RegisteredBroker { broker_epoch, keeps_time: true })
+        Ok(RegisteredBroker { broker_epoch })
     }
 
     /// Decommissions a node: removes its broker registration and its quorum membership in one entry.

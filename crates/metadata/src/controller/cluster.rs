@@ -1,12 +1,12 @@
 //! Activates a controller and writes the initial records of a new cluster.
 
-use super::EntryBuilder;
+use super::{ControllerConfig, EntryBuilder};
 use crate::error::ActivateError;
-use crate::record::{ClusterCreated, ControllerElected, FEATURE_LEVEL, FeatureLevel, Record};
+use crate::record::{ClusterCreated, ControllerElected, FeatureLevel, Record};
 use crate::request::Activate;
 
 impl EntryBuilder<'_> {
-    pub(super) fn activate(&mut self, request: Activate) -> Result<(), ActivateError> {
+    pub(super) fn activate(&mut self, request: Activate, config: &ControllerConfig) -> Result<(), ActivateError> {
         let mut records = Vec::new();
         match self.image.cluster_id() {
             Some(found) if found != request.cluster_id => {
@@ -22,9 +22,9 @@ impl EntryBuilder<'_> {
             })),
         }
         match self.image.feature_level() {
-            0 => records.push(Record::FeatureLevel(FeatureLevel { level: FEATURE_LEVEL })),
-            found if found > FEATURE_LEVEL => {
-                return Err(ActivateError::NewerFeatureLevel { found, supported: FEATURE_LEVEL });
+            0 => records.push(Record::FeatureLevel(FeatureLevel { level: config.initial_level })),
+            found if found > config.supported_level => {
+                return Err(ActivateError::NewerFeatureLevel { found, supported: config.supported_level });
             }
             _ => {}
         }

@@ -18,6 +18,7 @@ use super::EntryBuilder;
 use super::reassignments::ReplicaAssignment;
 use crate::entry::RECORD_OVERHEAD;
 use crate::error::AlterPartitionError;
+use crate::feature_level::Feature;
 use crate::image::{Broker, Configs, MIN_INSYNC_REPLICAS, Partition, Topic};
 use crate::record::{BrokerList, PartitionChange, Record};
 use crate::request::{AlterPartition, ConfigResource};
@@ -41,15 +42,15 @@ pub(super) fn meets_min_isr(replication_factor: usize, isr_size: usize, min_insy
     isr_size >= min_insync_replicas.min(replication_factor)
 }
 
-/// Returns the ISR without fenced brokers or, if that would be empty, the partition's only replica once it is
-/// unfenced. Returns `None` if the ISR does not change.
-fn updated_isr(partition: &Partition, unfenced: &BTreeSet<BrokerId>) -> Option<Vec<BrokerId>> {
+/// Returns the ISR without fenced brokers or, if that would be empty, the first unfenced ELR member. With
+/// `compares_logs`, that applies only to a partition's sole replica. Returns `None` if the ISR does not change.
+fn updated_isr(partition: &Partition, unfenced: &BTreeSet<BrokerId>, compares_logs: bool) -> Option<Vec<BrokerId>> {
     let isr = partition.isr();
     if !isr.is_empty() && isr.iter().all(|id| unfenced.contains(id)) {
         return None;
     }
     let mut new_isr: Vec<_> = isr.iter().copied().filter(|id| unfenced.contains(id)).collect();
-    if new_isr.is_empty() && (partition.replicas().len() == 1 || is_injected(Fault::ElectionIgnoresLogs)) {
+    if new_isr.is_empty() && (partition.replicas().len() == 1 || !compares_logs) {
         let may_lead = |id: &&BrokerId| unfenced.contains(id) && partition.elr().contains(id);
         new_isr.extend(partition.replicas().iter().find(may_lead));
     }
@@ -148,10 +149,11 @@ impl EntryBuilder<'_> {
             avoided.contains(&partition.leader) && partition.isr().iter().any(|id| !avoided.contains(id))
         };
         let max_bytes = self.max_batch_bytes();
+        let compares_logs = self.image.supports(Feature::LogReports) && !is_injected(Fault::ElectionIgnoresLogs);
         let (mut records, mut bytes) = (Vec::new(), 0);
         for topic in self.image.topics() {
             for (index, partition) in (0..).zip(topic.partitions()) {
-                let isr = updated_isr(partition, &unfenced);
+                let isr = updated_isr(partition, &unfenced, compares_logs);
                 let needs_change = || {
                     can_move_leader(partition)
                         || partition.is_reassigning() && ReplicaAssignment::from_partition(partition).can_complete()

@@ -25,6 +25,7 @@ mod scram;
 mod sessions;
 mod topics;
 mod unclean_recovery;
+mod upgrades;
 
 use std::collections::BTreeSet;
 
@@ -32,6 +33,7 @@ use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
 use crate::entry::RECORD_OVERHEAD;
 use crate::error::{HeartbeatError, JoinQuorumError, LimitError};
+use crate::feature_level::{Feature, LATEST_LEVEL};
 use crate::ids::TopicIdGenerator;
 use crate::image::Image;
 use crate::record::Record;
@@ -85,6 +87,13 @@ pub struct ControllerConfig {
     pub leader_balance_interval_ms: Option<u64>,
     /// The interval between removals of expired delegation tokens. `None` disables them.
     pub token_expiry_interval_ms: Option<u64>,
+    /// The highest feature level that this node supports.
+    pub supported_level: u32,
+    /// The feature level of a cluster that this node creates: the highest one that all founding nodes support.
+    pub initial_level: u32,
+    /// The number of nodes that this node discovered when it formed or joined the cluster. The feature level is not
+    /// raised while some of them are still joining.
+    pub expected_nodes: usize,
 }
 
 impl Default for ControllerConfig {
@@ -97,6 +106,9 @@ impl Default for ControllerConfig {
             unclean_recovery_timeout_ms: Some(30_000),
             leader_balance_interval_ms: None,
             token_expiry_interval_ms: None,
+            supported_level: LATEST_LEVEL,
+            initial_level: LATEST_LEVEL,
+            expected_nodes: 0,
         }
     }
 }
@@ -140,6 +152,8 @@ pub struct Controller {
     replacements: Replacements,
     unclean_recovery: UncleanRecovery,
     duties: Duties,
+    /// The monotonic time of the first timer tick, in milliseconds.
+    first_tick_ms: Option<u64>,
     /// The wall-clock time for timer ticks, in milliseconds since the Unix epoch.
     wall_ms: i64,
     /// The brokers that the last timer tick decided to fence.
@@ -167,6 +181,7 @@ impl Controller {
             replacements: Replacements::default(),
             unclean_recovery: UncleanRecovery::default(),
             duties: Duties::default(),
+            first_tick_ms: None,
             wall_ms: 0,
             to_fence: Vec::new(),
             handing_over: Vec::new(),
@@ -259,6 +274,10 @@ impl Controller {
         if records.is_empty() {
             records = builder.fencing_records(&to_fence, true);
         }
+        if records.is_empty() {
+            let active_ms = now_ms.saturating_sub(*self.first_tick_ms.get_or_insert(now_ms));
+            records.extend(upgrades::feature_level_record(&builder.image, &self.sessions, &self.config, active_ms));
+        }
         let mut elections = Vec::new();
         if records.is_empty() {
             (records, elections) = self.unclean_recovery.elect(&builder, &self.config, self.activation.node_id);
@@ -298,7 +317,8 @@ impl Controller {
     }
 
     /// Handles one request and applies the resulting records to the controller's uncommitted metadata image. `now_ms`
-    /// is wall-clock time in milliseconds since the Unix epoch.
+    /// is wall-clock time in milliseconds since the Unix epoch. The request must have passed
+    /// [`Image::check_feature_level`].
     pub fn handle(&mut self, now_ms: i64, request: Request) -> Decision {
         let (request, write_limits) = match request {
             Request::CoordinatorWrite(write) => {
@@ -358,7 +378,7 @@ impl Controller {
             self.sessions.local_incarnation_id = Some(activate.incarnation_id);
         }
         let response = match request {
-            Request::Activate(r) => Response::Activate(builder.activate(r)),
+            Request::Activate(r) => Response::Activate(builder.activate(r, &self.config)),
             Request::CreateTopics(r) => Response::CreateTopics(builder.create_topics(&mut self.topic_ids, r)),
             Request::DeleteTopics(r) => Response::DeleteTopics(builder.delete_topics(r)),
             Request::CreatePartitions(r) => Response::CreatePartitions(builder.create_partitions(r)),
@@ -459,7 +479,10 @@ impl<'a> EntryBuilder<'a> {
 
     /// Adds all of `records` to the log entry being built and applies them to its image. Adds none of them if the entry
     /// would exceed its size limit.
-    fn try_add(&mut self, records: Vec<Record>) -> Result<(), LimitError> {
+    fn try_add(&mut self, mut records: Vec<Record>) -> Result<(), LimitError> {
+        if !self.image.supports(Feature::GroupOwners) {
+            records.iter_mut().for_each(Record::clear_owner);
+        }
         let bytes = self.bytes + records.iter().map(|record| record.encoded_len() + RECORD_OVERHEAD).sum::<usize>();
         if bytes > self.max_bytes {
             return Err(LimitError::EntryBytes(self.max_bytes));
@@ -477,6 +500,10 @@ impl<'a> EntryBuilder<'a> {
     /// Adds `records` to the log entry being built and applies them to its image, without checking the entry size
     /// limit. The caller must ensure that their size is bounded.
     fn add_unchecked(&mut self, records: Vec<Record>) {
+        for record in &records {
+            let (feature, level) = (record.feature(), self.image.feature_level());
+            assert!(self.image.supports(feature), "a record needs {feature:?}, but the feature level is {level}");
+        }
         let changed = ChangedPartitions::before(&self.image, &records);
         self.image.apply(self.offset, self.epoch, &records);
         changed.assert_valid_in(&self.image);

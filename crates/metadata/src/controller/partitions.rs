@@ -8,6 +8,7 @@ use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 use super::EntryBuilder;
 use super::elections::meets_min_isr;
 use crate::error::{AssignmentError, ChangeLogStartError, CreatePartitionsError, LimitError};
+use crate::feature_level::Feature;
 use crate::placement;
 use crate::record::{Id, PartitionChange, PartitionRecord, Record};
 use crate::request::{ChangeLogStart, CreatePartitions, CreatePartitionsResult, NewPartitions, RaiseLeaderEpochs};
@@ -167,6 +168,9 @@ impl EntryBuilder<'_> {
 
     /// Bumps the leader epoch and partition epoch of the listed partitions that the broker leads, and returns their
     /// number. Ignores a request with a stale broker epoch.
+    ///
+    /// If elections do not compare logs yet, the broker also leaves the ELR of each listed partition that has another
+    /// candidate, and those partitions are counted too.
     pub(super) fn raise_leader_epochs(&mut self, request: &RaiseLeaderEpochs) -> Result<u32, LimitError> {
         let current = self.image.broker(request.broker_id).map(|broker| broker.epoch);
         if request.broker_epoch.is_some() && request.broker_epoch != current {
@@ -175,6 +179,13 @@ impl EntryBuilder<'_> {
         let mut records = Vec::new();
         for &(topic_id, index) in &request.partitions {
             let Some(partition) = self.image.partition(topic_id, index) else { continue };
+            let has_other_candidate = partition.isr().len() + partition.elr().len() > 1;
+            if !self.image.supports(Feature::LogReports)
+                && partition.elr().contains(&request.broker_id)
+                && has_other_candidate
+            {
+                records.push(self.isr_removal_record(topic_id, index, partition, request.broker_id));
+            }
             let is_above = request.above_epoch >= 0 && partition.leader_epoch > request.above_epoch;
             if partition.leader != request.broker_id || is_above {
                 continue;

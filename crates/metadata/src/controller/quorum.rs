@@ -104,7 +104,7 @@ impl EntryBuilder<'_> {
         request: JoinQuorum,
         local: &Activate,
     ) -> Result<JoinedQuorum, JoinQuorumError> {
-        let JoinQuorum { node_id: requested, directory_id, host, port, has_log, is_empty } = request;
+        let JoinQuorum { node_id: requested, directory_id, host, port, has_log, is_empty, .. } = request;
         if self.image.quorum().next().is_none() {
             self.add_unchecked(vec![Record::QuorumMember(QuorumMember {
                 member_id: self.offset as u64 + 1,

@@ -7,6 +7,7 @@ use chronik_protocol::types::{BrokerId, PartitionKey};
 
 use super::EntryBuilder;
 use crate::error::ReassignmentError;
+use crate::feature_level::Feature;
 use crate::image::{Partition, RemovalBound};
 use crate::request::{AlterPartitionReassignments, Reassignment};
 
@@ -119,7 +120,7 @@ impl EntryBuilder<'_> {
         // Other brokers may keep copies of the partition, so its only replica must not remove tombstones without a
         // bound.
         let key = PartitionKey { topic_id: topic.id, index };
-        if target.len() == 1 && self.image.removal_bound(key).is_none() {
+        if target.len() == 1 && self.image.supports(Feature::RemovalBounds) && self.image.removal_bound(key).is_none() {
             records.push(RemovalBound::default().record(key));
         }
         Ok(self.try_add(records)?)

@@ -257,7 +257,7 @@ impl BrokerSessions {
 
     /// Returns whether a broker is known to be alive: it runs in the controller's process, or it has sent a heartbeat
     /// with its current epoch and is neither unreachable nor known to have exited.
-    fn is_alive(&self, image: &Image, broker_id: BrokerId) -> bool {
+    pub fn is_alive(&self, image: &Image, broker_id: BrokerId) -> bool {
         let is_current = |heartbeat: &BrokerHeartbeat| {
             image.broker(broker_id).is_some_and(|broker| broker.epoch == heartbeat.broker_epoch)
         };

@@ -12,6 +12,7 @@ use super::sessions::BrokerStatus;
 use super::{ControllerConfig, EntryBuilder};
 use crate::entry::RECORD_OVERHEAD;
 use crate::error::LimitError;
+use crate::feature_level::Feature;
 use crate::image::{Image, Partition, Topic};
 use crate::record::{BrokerList, PartitionChange, Record};
 use crate::request::{LogReport, LogSummary, LogTrust, ReportLogs};
@@ -160,6 +161,11 @@ impl UncleanRecovery {
         key: PartitionKey,
         partition: &Partition,
     ) -> Option<(BrokerId, Record)> {
+        if !builder.image.supports(Feature::LogReports) {
+            let leader = *partition.elr().iter().chain(partition.replicas()).find(|id| builder.is_serving(**id))?;
+            let unknown = LogSummary { trust: LogTrust::Crashed, last_epoch: -1, end_offset: 0 };
+            return Some((leader, unclean_election_record(key, partition, leader, &unknown)));
+        }
         let reports = self.partitions.get(&key).filter(|reports| reports.leader_epoch == partition.leader_epoch)?;
         let rules = ElectionRules { min_insync_replicas: 1, timeout_ms: None, allows_unclean: true };
         let choice = choose(&builder.describe_replicas(partition, reports, &self.brokers), &rules)?;
@@ -171,7 +177,8 @@ impl UncleanRecovery {
 
 impl EntryBuilder<'_> {
     /// Stores the reports for leaderless partitions, and removes incomplete replicas from the ISR and ELR of the other
-    /// partitions. An incomplete replica that is in neither gets a new leader epoch. Ignores reports with a stale broker epoch or leader epoch.
+    /// partitions. An incomplete replica that is in neither gets a new leader epoch. Ignores reports with a stale
+    /// broker epoch or leader epoch.
     pub(super) fn report_logs(
         &mut self,
         request: ReportLogs,

@@ -317,10 +317,11 @@ impl Image {
         self.configs.ptr_eq(&other.configs)
     }
 
-    /// Returns `true` if the quorum, the controller, the brokers and the existing partitions have not changed since
-    /// `before`. A result of `false` does not imply that they differ.
+    /// Returns `true` if the feature level, the quorum, the controller, the brokers and the existing partitions have
+    /// not changed since `before`. A result of `false` does not imply that they differ.
     pub fn shares_cluster_state(&self, before: &Image) -> bool {
-        self.quorum.ptr_eq(&before.quorum)
+        self.feature_level == before.feature_level
+            && self.quorum.ptr_eq(&before.quorum)
             && self.shares_brokers(before)
             && (self.controller, self.partitions_version) == (before.controller, before.partitions_version)
     }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_metadata::controller::{Controller, ControllerConfig};
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::image::{Configs, Partition, Topic};
 use chronik_metadata::request::*;
 use chronik_metadata::{Image, Record, snapshot};
@@ -189,6 +190,7 @@ impl Simulation {
             want_shut_down: random_flags && self.rng.below(8) == 0,
             fingerprint: None,
             sync_latency: Default::default(),
+            supported_level: LATEST_LEVEL,
             disk: if random_flags && self.rng.below(8) == 0 {
                 *self.rng.pick(&BAD_DISKS)
             } else {

@@ -21,3 +21,4 @@ mod scram;
 mod sessions;
 mod snapshots;
 mod unclean_recovery;
+mod upgrades;

@@ -2,6 +2,7 @@
 
 use chronik_metadata::controller::{Controller, ControllerConfig, RECOVERY_EPOCH_BUMP};
 use chronik_metadata::error::RegisterBrokerError;
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::record::{Endpoint, QuorumMember};
 use chronik_metadata::request::{
     BrokerHeartbeat, CreateTopics, DiskState, JoinQuorum, JoinedQuorum, NewTopic, RegisterBroker, TopicDefaults,
@@ -33,7 +34,15 @@ fn single_voter() -> Controller {
 /// Sends a request for `node_id` to join the quorum. If `has_log` is false, the node reports an empty data directory.
 fn join(controller: &mut Controller, node_id: i32, directory: u128, has_log: bool) -> Result<JoinedQuorum, i16> {
     let (directory_id, host) = (Uuid::from_u128(directory), format!("h{node_id}"));
-    let request = JoinQuorum { node_id, directory_id, host, port: 9092, has_log, is_empty: !has_log };
+    let request = JoinQuorum {
+        node_id,
+        directory_id,
+        host,
+        port: 9092,
+        has_log,
+        is_empty: !has_log,
+        supported_level: LATEST_LEVEL,
+    };
     match controller.handle(1, Request::JoinQuorum(request)).response {
         Response::JoinQuorum(joined) => joined.map_err(|e| e.code().code()),
         other => panic!("{other:?}"),
@@ -98,8 +107,15 @@ fn node_with_empty_disk_is_recognized_by_its_address() {
     let mut controller = single_voter();
     let mut join_from = |host: &str, directory| {
         let directory_id = Uuid::from_u128(directory);
-        let request =
-            JoinQuorum { node_id: -1, directory_id, host: host.to_owned(), port: 9092, has_log: false, is_empty: true };
+        let request = JoinQuorum {
+            node_id: -1,
+            directory_id,
+            host: host.to_owned(),
+            port: 9092,
+            has_log: false,
+            is_empty: true,
+            supported_level: LATEST_LEVEL,
+        };
         match controller.handle(1, Request::JoinQuorum(request)).response {
             Response::JoinQuorum(Ok(joined)) => {
                 let endpoint = Endpoint { host: host.to_owned(), port: 9092, ..Endpoint::default() };
@@ -257,7 +273,15 @@ fn node_that_lost_only_metadata_stays_in_elr_if_peers_are_down() {
         send_heartbeat(&mut controller, 0, unready).expect("the broker is registered");
     }
     let (directory_id, host) = (Uuid::from_u128(2), "h2".to_owned());
-    let request = JoinQuorum { node_id: 2, directory_id, host, port: 9092, has_log: false, is_empty: false };
+    let request = JoinQuorum {
+        node_id: 2,
+        directory_id,
+        host,
+        port: 9092,
+        has_log: false,
+        is_empty: false,
+        supported_level: LATEST_LEVEL,
+    };
     controller.handle(1, Request::JoinQuorum(request));
     assert_eq!(controller.pending_image().topic("t").expect("the topic exists").partitions()[0].elr(), [2, 3]);
 }

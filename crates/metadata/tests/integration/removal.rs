@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_metadata::controller::{Controller, ControllerConfig};
 use chronik_metadata::error::{JoinQuorumError, RegisterBrokerError, UnregisterBrokerError};
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::image::DRAIN_CONFIG;
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::*;
@@ -106,8 +107,15 @@ impl Cluster {
 
     fn join(&mut self, id: i32, has_log: bool) -> bool {
         let directory_id = Uuid::from_u128(self.up[&id]);
-        let request =
-            JoinQuorum { node_id: id, directory_id, host: format!("h{id}"), port: 9092, has_log, is_empty: !has_log };
+        let request = JoinQuorum {
+            node_id: id,
+            directory_id,
+            host: format!("h{id}"),
+            port: 9092,
+            has_log,
+            is_empty: !has_log,
+            supported_level: LATEST_LEVEL,
+        };
         matches!(self.handle(Request::JoinQuorum(request)), Response::JoinQuorum(Ok(_)))
     }
 
@@ -243,8 +251,15 @@ fn delayed_requests_do_not_restore_a_removed_node() {
     let late = RegisterBroker { directory_id, previous_epoch: Some(9), ..register(3, 77, None) };
     let response = cluster.handle(Request::RegisterBroker(late));
     assert_eq!(response, Response::RegisterBroker(Err(RegisterBrokerError::Removed(3))));
-    let late =
-        JoinQuorum { node_id: 3, directory_id, host: "h3".to_owned(), port: 9092, has_log: true, is_empty: false };
+    let late = JoinQuorum {
+        node_id: 3,
+        directory_id,
+        host: "h3".to_owned(),
+        port: 9092,
+        has_log: true,
+        is_empty: false,
+        supported_level: LATEST_LEVEL,
+    };
     let response = cluster.handle(Request::JoinQuorum(late.clone()));
     assert_eq!(response, Response::JoinQuorum(Err(JoinQuorumError::Removed(3))));
     assert_eq!((cluster.image().quorum().count(), cluster.image().broker(3).is_some()), (members, false));

@@ -36,6 +36,10 @@ pub(crate) fn report_changes(
                 removing.filter(is_fenced).for_each(|node| *replaced.entry(*node).or_default() += 1);
                 continue;
             }
+            Record::FeatureLevel(raised) => {
+                tracing::info!(level = raised.level, "raised the feature level, because all nodes have been upgraded");
+                continue;
+            }
             _ => continue,
         };
         let node = broker.broker_id;

@@ -84,8 +84,8 @@ pub enum SubmitError {
         /// The underlying error message.
         reason: String,
     },
-    /// The request was not committed, either because the metadata log has failed permanently or because the entry is
-    /// too large.
+    /// The request was not committed, because the metadata log has failed permanently, the entry is too large, or the
+    /// cluster's feature level does not allow the request.
     #[error("cannot write to the metadata log: {reason}")]
     Failed {
         /// A description of the failure.

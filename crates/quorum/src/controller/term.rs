@@ -14,6 +14,7 @@ use chronik_env::Env;
 use chronik_env::net::BoxFuture;
 use chronik_metadata::cluster_time::{ClockReport, ClockReports, ClusterTime};
 use chronik_metadata::controller::{Controller, Decision, TickResult};
+use chronik_metadata::feature_level::{Feature, FeatureLevelError};
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::{Activate, BrokerHeartbeat};
 use chronik_metadata::{Image, Record, Request, Response, entry};
@@ -125,6 +126,9 @@ impl ActiveController {
 
     /// Returns an error if `request` must not be processed now.
     fn admit(&self, request: &Request) -> Result<(), SubmitError> {
+        if let Err(error) = self.controller.pending_image().check_feature_level(request) {
+            return Err(reject(error));
+        }
         let is_group_change = Lane::of(request) == Lane::Groups;
         // Offset commits would use up the disk space that is reserved for deletions (decision 0048).
         if is_group_change && (self.env.disk.is_using_reserve() || self.controller.needs_full_disk()) {
@@ -185,6 +189,11 @@ impl ActiveController {
 
     /// Records a node's clock report, and returns the time that the node should adopt.
     pub fn exchange_time(&mut self, report: ClockReport) -> Option<ClusterTime> {
+        let (feature, image) = (Feature::ClusterTime, self.controller.pending_image());
+        if !image.supports(feature) {
+            reject(FeatureLevelError::RequestTooNew { level: image.feature_level(), feature });
+            return None;
+        }
         self.clocks.exchange(self.env.clock.monotonic_ms(), &self.log.image(), report)
     }
 
@@ -312,4 +321,13 @@ impl ActiveController {
             self.complete_proposal(result);
         }
     }
+}
+
+/// Returns the error for a request that the feature level does not allow, and logs it if the sender has a bug.
+fn reject(error: FeatureLevelError) -> SubmitError {
+    if matches!(error, FeatureLevelError::RequestTooNew { .. }) {
+        tracing::error!("rejected a request that was sent too early: {error}");
+    }
+    // Earlier versions can decode this variant, and they show its reason to the operator.
+    SubmitError::Failed { reason: error.to_string() }
 }

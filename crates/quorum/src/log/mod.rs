@@ -179,8 +179,9 @@ pub trait MetadataLog: Send + Sync + 'static {
     /// Returns a receiver that is updated whenever a new metadata image is published.
     fn subscribe(&self) -> watch::Receiver<Arc<Image>>;
 
-    /// Returns a receiver that always has the latest metadata image, but need only be notified if the quorum, a broker or
-    /// an existing partition changes. A task that waits for such a change is then not woken by every offset commit.
+    /// Returns a receiver that always has the latest metadata image, but need only be notified if the feature level,
+    /// the quorum, a broker or an existing partition changes. A task that waits for such a change is then not woken by
+    /// every offset commit.
     fn subscribe_cluster(&self) -> watch::Receiver<Arc<Image>> {
         self.subscribe()
     }

@@ -8,6 +8,7 @@ use chronik_env::real::RealClock;
 use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule};
 use chronik_metadata::Image;
 use chronik_metadata::controller::ControllerConfig;
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::request::{BrokerHeartbeat, ChangeLogStart, DeleteTopics, TopicRef};
 use chronik_protocol::error::ErrorCode;
 use chronik_quorum::{ControllerOptions, StartError, SubmitError};
@@ -325,6 +326,7 @@ async fn broker_is_unfenced_by_heartbeat_and_fenced_on_timeout() {
         fingerprint: None,
         disk: Default::default(),
         sync_latency: Default::default(),
+        supported_level: LATEST_LEVEL,
     };
     let response = with_timeout(handle.heartbeat(heartbeat))
         .await

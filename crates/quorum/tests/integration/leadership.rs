@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use chronik_env::net::BoxFuture;
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::record::ControllerElected;
 use chronik_metadata::request::{Activate, CreateTopicResult, RegisterBroker};
 use chronik_metadata::{Image, Record, Request, Response};
@@ -234,6 +235,7 @@ fn broker() -> RegisterBroker {
         endpoints: vec![],
         rack: None,
         previous_epoch: None,
+        supported_level: LATEST_LEVEL,
     }
 }
 

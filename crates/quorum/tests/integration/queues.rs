@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use chronik_env::Env;
 use chronik_env::clock::Clock;
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::request::{
     AlterPartition, CommitOffsets, CoordinatorWrite, CreateTopics, NewTopic, RegisterBroker, Request, Response,
 };
@@ -83,6 +84,7 @@ async fn broker_requests_go_ahead_of_full_client_queues() {
         endpoints: Vec::new(),
         rack: None,
         previous_epoch: None,
+        supported_level: LATEST_LEVEL,
     });
     let registered = with_timeout(registration).await.expect("the queue has capacity").expect("the broker is new");
     assert_eq!(registered.broker_epoch, next_offset, "the registration should be the first new entry");

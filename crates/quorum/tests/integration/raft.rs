@@ -16,6 +16,7 @@ use chronik_env::random::Random;
 use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_env::task::{Job, Tasks};
 use chronik_metadata::Record;
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::record::{GroupMember, GroupRecord, QuorumMember};
 use chronik_metadata::request::{Activate, JoinQuorum, JoinedQuorum, StoreGroup};
 use chronik_protocol::types::BrokerId;
@@ -199,6 +200,7 @@ impl TestCluster {
             port: 9092,
             has_log: false,
             is_empty: true,
+            supported_level: LATEST_LEVEL,
         };
         let first = self.running.lock()[&1].controller.clone();
         let joined = async {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::image::Broker;
 use chronik_metadata::request::{
     AllocateProducerIds, AlterPartition, BrokerHeartbeat, CommitOffsets, CoordinatorWrite, RaiseLeaderEpochs,
@@ -62,6 +63,7 @@ async fn send_stale_requests(
         fingerprint: None,
         disk: Default::default(),
         sync_latency: Default::default(),
+        supported_level: LATEST_LEVEL,
     };
     if let Ok(Ok(Ok(response))) = timeout(REQUEST_TIMEOUT, controller.heartbeat(heartbeat)).await {
         run.report(Err(processes::stale_heartbeat_violation(&response)));
@@ -90,6 +92,7 @@ fn requests((incarnation, since): &Incarnation, image: &Image) -> Vec<Request> {
             endpoints: incarnation.endpoints.clone(),
             rack: incarnation.rack.clone(),
             previous_epoch: Some(-1),
+            supported_level: LATEST_LEVEL,
         })
     }));
     let mut partitions =

@@ -1,7 +1,7 @@
 //! Handler for ApiVersions (18), which reports the supported API versions and features. Clients may send it before they
 //! authenticate.
 
-use chronik_metadata::features::{FEATURES, Feature};
+use chronik_metadata::features::{FEATURES, KafkaFeature};
 use chronik_protocol::StrBytes;
 use chronik_protocol::api;
 use chronik_protocol::error::ErrorCode;
@@ -35,14 +35,14 @@ pub(crate) fn handle(cx: &Context<'_>, request: ApiVersionsRequest) -> ApiVersio
 fn with_features(response: ApiVersionsResponse, cx: &Context<'_>) -> ApiVersionsResponse {
     let image = cx.broker.controller.image();
     // Features with a minimum version of 0 are omitted for older clients, which treat that value as an error.
-    let is_reported = |feature: &&Feature| cx.version() >= FIRST_WITH_VERSION_0 || *feature.supported.start() > 0;
-    let supported = |feature: &Feature| {
+    let is_reported = |feature: &&KafkaFeature| cx.version() >= FIRST_WITH_VERSION_0 || *feature.supported.start() > 0;
+    let supported = |feature: &KafkaFeature| {
         SupportedFeatureKey::default()
             .with_name(StrBytes::from_static_str(feature.name))
             .with_min_version(*feature.supported.start())
             .with_max_version(*feature.supported.end())
     };
-    let finalized = |feature: &Feature| {
+    let finalized = |feature: &KafkaFeature| {
         let level = image.finalized_level(feature.name).try_into().unwrap_or(i16::MAX);
         let key = FinalizedFeatureKey::default().with_name(StrBytes::from_static_str(feature.name));
         (level > 0).then(|| key.with_min_version_level(level).with_max_version_level(level))

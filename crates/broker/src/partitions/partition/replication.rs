@@ -32,6 +32,8 @@ pub(crate) struct LeaderResponse<'a> {
     pub(crate) log_end: Offset,
     /// Whether this replica is in the ISR or the ELR, and so is expected to have all committed records.
     pub(crate) is_complete: bool,
+    /// Whether the leader may run a version whose retention does not commit the log start offset (decision 0050).
+    pub(crate) trusts_log_start: bool,
     /// The leader's clean offset, if the leader may have removed tombstones at or after the fetch offset.
     pub(crate) clean_offset: Option<Offset>,
 }
@@ -184,7 +186,7 @@ impl Partition {
             }
             FollowerAction::Reset { at, lost } => {
                 // A log that restarted at a higher offset would lack records that have not been deleted.
-                let at = at.min(self.committed_start());
+                let at = at.min(self.committed_start().max(leader_start));
                 let truncated = self.truncate(&mut state, at, |log| log.truncate_fully_and_start_at(at, now_ms));
                 truncated.map(|()| self.report_truncation(at.max(local_log.start)..local_log.end, lost))
             }
@@ -221,8 +223,11 @@ impl Partition {
     }
 
     /// Returns the leader's offsets, but no higher log start offset than the metadata's. A follower never deletes
-    /// records because of what only the leader's disk claims.
+    /// records because of what only the leader's disk claims, except during an upgrade.
     fn confirmed_offsets(&self, response: &LeaderResponse<'_>) -> LeaderOffsets {
+        if response.trusts_log_start {
+            return response.offsets;
+        }
         LeaderOffsets { log_start: response.offsets.log_start.min(self.committed_start()), ..response.offsets }
     }
 

@@ -242,11 +242,38 @@ fn follower_adopts_only_the_log_start_offset_in_the_metadata() {
     for result in [FetchReply::Records { first: None }, FetchReply::Failed(ErrorCode::OffsetOutOfRange)] {
         let position = partition.next_fetch().expect("the follower can fetch");
         let offsets = LeaderOffsets { log_start: 5, high_watermark: 9 };
-        let response =
-            LeaderResponse { result, records: &[], offsets, log_end: 9, is_complete: true, clean_offset: None };
+        let response = LeaderResponse {
+            result,
+            records: &[],
+            offsets,
+            log_end: 9,
+            is_complete: true,
+            trusts_log_start: false,
+            clean_offset: None,
+        };
         partition.apply_leader_response(&position, &response, 0);
         assert_eq!((partition.offsets().log_start, partition.offsets().log_end), (0, 3), "{result:?}");
     }
+}
+
+#[test]
+fn follower_adopts_the_log_start_offset_of_its_leader_during_an_upgrade() {
+    let partition = Fixture::with_three_segments().partition;
+    partition.apply_metadata(1, &led_by(2, 1), 0);
+    let position = partition.next_fetch().expect("the follower can fetch");
+    let (result, offsets) =
+        (FetchReply::Failed(ErrorCode::OffsetOutOfRange), LeaderOffsets { log_start: 5, high_watermark: 9 });
+    let response = LeaderResponse {
+        result,
+        records: &[],
+        offsets,
+        log_end: 9,
+        is_complete: true,
+        trusts_log_start: true,
+        clean_offset: None,
+    };
+    partition.apply_leader_response(&position, &response, 0);
+    assert_eq!((partition.offsets().log_start, partition.offsets().log_end), (5, 5));
 }
 
 #[test]
@@ -448,7 +475,15 @@ fn truncation_lowers_the_recovery_point_first() {
     let position = partition.next_fetch().expect("the follower can fetch");
     let result = FetchReply::Diverges(EpochEnd { epoch: 0, end_offset: 1 });
     let offsets = LeaderOffsets { log_start: 0, high_watermark: 1 };
-    let response = LeaderResponse { result, records: &[], offsets, log_end: -1, is_complete: true, clean_offset: None };
+    let response = LeaderResponse {
+        result,
+        records: &[],
+        offsets,
+        log_end: -1,
+        is_complete: true,
+        trusts_log_start: false,
+        clean_offset: None,
+    };
     fixture.disk.set_capacity(0);
     assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::BackOff);
     assert_eq!((partition.offsets().log_end, recovery_point()), (3, 3));
@@ -475,7 +510,15 @@ fn follower_resets_session_after_truncation_to_get_high_watermark() {
         let position = partition.next_fetch().expect("the follower can fetch");
         partition.apply_leader_response(
             &position,
-            &LeaderResponse { result, records: &[], offsets, log_end: -1, is_complete: true, clean_offset: None },
+            &LeaderResponse {
+                result,
+                records: &[],
+                offsets,
+                log_end: -1,
+                is_complete: true,
+                trusts_log_start: false,
+                clean_offset: None,
+            },
             0,
         )
     };
@@ -502,7 +545,15 @@ fn follower_rejects_batch_with_epoch_newer_than_leader() {
             (partition.next_fetch().expect("the follower can fetch"), FetchReply::Records { first: Some(1) });
         partition.apply_leader_response(
             &position,
-            &LeaderResponse { result, records, offsets, log_end: -1, is_complete: true, clean_offset: None },
+            &LeaderResponse {
+                result,
+                records,
+                offsets,
+                log_end: -1,
+                is_complete: true,
+                trusts_log_start: false,
+                clean_offset: None,
+            },
             0,
         )
     };
@@ -525,8 +576,15 @@ fn follower_that_copied_a_compacted_log_keeps_its_last_batch_in_a_crash() {
     let records = [batch(0), batch(5)].concat();
     let position = partition.next_fetch().expect("the follower can fetch");
     let (result, offsets) = (FetchReply::Records { first: Some(0) }, LeaderOffsets { log_start: 0, high_watermark: 6 });
-    let response =
-        LeaderResponse { result, records: &records, offsets, log_end: -1, is_complete: false, clean_offset: None };
+    let response = LeaderResponse {
+        result,
+        records: &records,
+        offsets,
+        log_end: -1,
+        is_complete: false,
+        trusts_log_start: false,
+        clean_offset: None,
+    };
     assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::Continue);
     partition.flush();
 
@@ -552,8 +610,15 @@ fn follower_that_truncates_compacted_records_replicates_again() {
         let result = FetchReply::Diverges(EpochEnd { epoch: 0, end_offset: 2 });
         // The metadata does not confirm this log start offset, so the log must not restart there.
         let offsets = LeaderOffsets { log_start: 1, high_watermark: 2 };
-        let response =
-            LeaderResponse { result, records: &[], offsets, log_end: -1, is_complete: false, clean_offset: None };
+        let response = LeaderResponse {
+            result,
+            records: &[],
+            offsets,
+            log_end: -1,
+            is_complete: false,
+            trusts_log_start: false,
+            clean_offset: None,
+        };
         assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::ResetSession);
         assert_eq!(partition.offsets().log_end, expected_end);
     }

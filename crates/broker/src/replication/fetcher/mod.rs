@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use chronik_env::Env;
 use chronik_env::task::{Pool, blocking_on};
+use chronik_metadata::feature_level::Feature;
 use chronik_metadata::{Image, Partition};
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionKey};
@@ -222,7 +223,8 @@ impl Fetcher {
     async fn process_response(&self, mut session: ReplicaFetchSession, response: FetchResponse) -> ReplicaFetchSession {
         let (context, topic_count) = (self.context.clone(), response.responses.len());
         let apply = move || {
-            session.handle_response(response, context.env.clock.latest_wall_ms(), &context.throttle);
+            let trusts_log_start = !context.controller.image().supports(Feature::CommittedLogStarts);
+            session.handle_response(response, context.env.clock.latest_wall_ms(), &context.throttle, trusts_log_start);
             session
         };
         match blocking_on(&*self.context.env.tasks, Pool::Replication, apply).await {

@@ -199,8 +199,14 @@ impl ReplicaFetchSession {
     }
 
     /// Applies a Fetch response to the local replicas. Blocks until the appended records are flushed as `flush.mode`
-    /// requires.
-    pub(super) fn handle_response(&mut self, response: FetchResponse, now_ms: i64, throttle: &ReplicationThrottle) {
+    /// requires. `trusts_log_start` is [`LeaderResponse::trusts_log_start`].
+    pub(super) fn handle_response(
+        &mut self,
+        response: FetchResponse,
+        now_ms: i64,
+        throttle: &ReplicationThrottle,
+        trusts_log_start: bool,
+    ) {
         if response.error_code != 0 {
             return self.reset();
         }
@@ -217,7 +223,7 @@ impl ReplicaFetchSession {
                 }
                 match log.apply_leader_response(
                     &sent_position,
-                    &to_leader_response(&data, state.assignment.is_complete),
+                    &to_leader_response(&data, state.assignment.is_complete, trusts_log_start),
                     now_ms,
                 ) {
                     NextFetch::Continue => {}
@@ -250,7 +256,7 @@ impl ReplicaFetchSession {
     }
 }
 
-fn to_leader_response(data: &PartitionData, is_complete: bool) -> LeaderResponse<'_> {
+fn to_leader_response(data: &PartitionData, is_complete: bool, trusts_log_start: bool) -> LeaderResponse<'_> {
     let records = data.records.as_deref().unwrap_or_default();
     let diverging = &data.diverging_epoch;
     let result = match ErrorCode::from_code(data.error_code) {
@@ -266,6 +272,7 @@ fn to_leader_response(data: &PartitionData, is_complete: bool) -> LeaderResponse
         result,
         records,
         is_complete,
+        trusts_log_start,
         clean_offset: clean_offset::read(data),
         offsets: LeaderOffsets { log_start: data.log_start_offset, high_watermark: data.high_watermark },
         log_end: if data.error_code == ErrorCode::OffsetOutOfRange.code() { data.last_stable_offset } else { -1 },

@@ -2,6 +2,7 @@
 
 use chronik_metadata::controller::{Controller, ControllerConfig, Decision, TickResult};
 use chronik_metadata::error::HeartbeatError;
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::record::{
     AclRecord, ConsumerGroupRecord, ConsumerMember, ConsumerTarget, Endpoint, GroupMember, GroupRecord,
     OwnedPartitions, TopicPartitions,
@@ -52,6 +53,7 @@ pub fn heartbeat(broker_id: i32) -> impl Fn(&Image) -> BrokerHeartbeat {
         fingerprint: None,
         disk: Default::default(),
         sync_latency: Default::default(),
+        supported_level: LATEST_LEVEL,
     }
 }
 
@@ -118,6 +120,7 @@ pub fn register(broker_id: i32, incarnation: u128, rack: Option<String>) -> Regi
         endpoints: vec![endpoint],
         rack,
         previous_epoch: None,
+        supported_level: LATEST_LEVEL,
     }
 }
 

@@ -13,6 +13,7 @@ use chronik_env::random::Random;
 use chronik_env::sim_disk::SimDisk;
 use chronik_env::task::{Job, Tasks};
 use chronik_metadata::Image;
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::record::{Id, PartitionRecord, QuorumMember, Record, TopicRecord};
 use chronik_metadata::request::{Activate, CreateTopicResult, CreateTopics, NewTopic, RegisterBroker, TopicDefaults};
 use chronik_protocol::types::{BrokerId, LeaderEpoch};
@@ -193,6 +194,7 @@ pub async fn register(handle: &ControllerHandle, broker_id: BrokerId) -> i64 {
         endpoints: vec![],
         rack: None,
         previous_epoch: None,
+        supported_level: LATEST_LEVEL,
     };
     with_timeout(handle.register_broker(broker))
         .await

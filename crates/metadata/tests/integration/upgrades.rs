@@ -1,0 +1,109 @@
+//! Tests when the controller raises the feature level, and what it does before then.
+
+use chronik_metadata::controller::{Controller, ControllerConfig};
+use chronik_metadata::feature_level::{FeatureLevelError, LATEST_LEVEL};
+use chronik_metadata::record::GroupRecord;
+use chronik_metadata::request::*;
+use chronik_metadata::{Image, Record};
+
+use crate::common::*;
+
+const SESSION_MS: u64 = 9_000;
+
+/// Returns the controller of a new cluster at level 1, in which only its own broker 1 has registered.
+fn founder(expected_nodes: usize) -> Controller {
+    let config = ControllerConfig { initial_level: 1, expected_nodes, ..ControllerConfig::default() };
+    let mut controller = Controller::new(1, 1, Image::default(), config);
+    let incarnation_id = uuid::Uuid::from_u128(1);
+    controller.handle(1, Request::Activate(Activate { node_id: 1, incarnation_id, ..Activate::default() }));
+    controller.handle(1, Request::RegisterBroker(register(1, 1, None)));
+    controller
+}
+
+/// Returns a cluster in which brokers 2 and 3 support only level 1 and have the replicas of `t-0`.
+fn old_cluster() -> Controller {
+    let mut controller = founder(0);
+    for id in [2, 3] {
+        controller.handle(1, Request::RegisterBroker(register(id, id as u128, None)));
+        confirm(&mut controller, 0, id, 1);
+    }
+    controller.handle(1, set_configs(ConfigResource::Broker(None), &[("min.insync.replicas", Some("2"))]));
+    create_topic(&mut controller, NewTopic { assignments: vec![(0, vec![2, 3])], ..new_topic("t", -1, -1) });
+    controller
+}
+
+/// Sends a heartbeat, and returns the cluster's level afterward.
+fn confirm(controller: &mut Controller, now_ms: u64, id: i32, supported_level: u32) -> u32 {
+    let heartbeat = |image: &Image| BrokerHeartbeat { supported_level, ..heartbeat(id)(image) };
+    send_heartbeat(controller, now_ms, heartbeat).expect("the broker is registered");
+    controller.pending_image().feature_level()
+}
+
+/// Lets the sessions of brokers 2 and 3 expire at `SESSION_MS`.
+fn fence_both(controller: &mut Controller) {
+    (0..=SESSION_MS).step_by(500).for_each(|now_ms| drop(run_ticks(controller, now_ms)));
+    assert_eq!(leader_and_elr(controller), (-1, vec![2, 3]));
+}
+
+fn leader_and_elr(controller: &Controller) -> (i32, Vec<i32>) {
+    let partition = &controller.pending_image().topic("t").expect("the topic exists").partitions()[0];
+    (partition.leader, partition.elr().to_vec())
+}
+
+#[test]
+fn level_is_raised_when_every_broker_has_confirmed_it_since_the_last_registration() {
+    let mut controller = old_cluster();
+    assert_eq!(confirm(&mut controller, 0, 2, LATEST_LEVEL), 1);
+    fence_both(&mut controller);
+    controller.handle(1, Request::RegisterBroker(register(3, 7, None)));
+    assert_eq!(confirm(&mut controller, SESSION_MS, 3, LATEST_LEVEL), 1, "broker 2 may have been downgraded");
+    assert_eq!(confirm(&mut controller, SESSION_MS, 2, LATEST_LEVEL), LATEST_LEVEL);
+}
+
+#[test]
+fn level_is_not_raised_while_founders_are_joining() {
+    for (expected_nodes, now_ms, level) in [(1, 0, LATEST_LEVEL), (3, 19_999, 1), (3, 20_000, LATEST_LEVEL)] {
+        let mut controller = founder(expected_nodes);
+        run_ticks(&mut controller, 0);
+        run_ticks(&mut controller, now_ms);
+        assert_eq!(controller.pending_image().feature_level(), level, "{expected_nodes} nodes at {now_ms} ms");
+    }
+}
+
+#[test]
+fn node_that_is_too_old_cannot_register() {
+    let request = Request::RegisterBroker(RegisterBroker { supported_level: 1, ..register(4, 4, None) });
+    assert_eq!(old_cluster().pending_image().check_feature_level(&request), Ok(()));
+    let error = FeatureLevelError::NodeTooOld { level: LATEST_LEVEL, supported: 1 };
+    assert_eq!(controller(1).pending_image().check_feature_level(&request), Err(error));
+}
+
+#[test]
+fn records_at_level_1_have_no_owner_and_no_removal_bound() {
+    let mut controller = old_cluster();
+    let group = GroupRecord { group_id: "g".to_owned(), owner: "User:a".to_owned(), ..GroupRecord::default() };
+    let records = controller.handle(1, Request::StoreGroup(StoreGroup { group })).records;
+    assert!(matches!(&records[..], [Record::Group(group)] if group.owner.is_empty()), "{records:?}");
+    let partitions = vec![Reassignment { topic: "t".to_owned(), partition: 0, replicas: Some(vec![2]) }];
+    let request = AlterPartitionReassignments { partitions, allow_replication_factor_change: true };
+    let records = controller.handle(1, Request::AlterPartitionReassignments(request)).records;
+    assert_eq!(records.iter().map(Record::name).collect::<Vec<_>>(), ["PartitionChange"]);
+}
+
+#[test]
+fn elections_at_level_1_need_no_reports_and_skip_a_broker_that_lost_records() {
+    for is_unclean in [false, true] {
+        let mut controller = old_cluster();
+        fence_both(&mut controller);
+        let partitions = vec![(controller.pending_image().topic("t").expect("the topic exists").id, 0)];
+        let request = RaiseLeaderEpochs { broker_id: 2, broker_epoch: None, partitions, above_epoch: -1 };
+        controller.handle(1, Request::RaiseLeaderEpochs(request));
+        confirm(&mut controller, SESSION_MS, 2, 1);
+        assert_eq!(leader_and_elr(&controller), (-1, vec![3]));
+        match is_unclean {
+            true => drop(controller.handle(1, Request::ElectLeaders(ElectLeaders { unclean: true, partitions: None }))),
+            false => _ = confirm(&mut controller, SESSION_MS, 3, 1),
+        }
+        assert_eq!(leader_and_elr(&controller).0, if is_unclean { 2 } else { 3 });
+    }
+}
