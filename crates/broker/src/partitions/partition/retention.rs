@@ -110,11 +110,23 @@ impl Partition {
             || applies_limits && state.log.is_retention_due(now_ms, end).map_err(|e| e.to_string())?
         {
             self.mark_unclean(state).map_err(|e| e.to_string())?;
+            if applies_limits && state.has_other_replicas {
+                self.announce_deletion(state.log.start_after_retention(now_ms, end).map_err(|e| e.to_string())?);
+            }
         }
         state.log.trim_memory(now_ms).map_err(|e| e.to_string())?;
         let deleted =
             if applies_limits { state.log.apply_retention(now_ms, end) } else { state.log.delete_below_start(now_ms) };
         deleted.map_err(|e| e.to_string())
+    }
+
+    /// Checkpoints a log start offset above the committed one before segments are deleted up to it. After a crash, they
+    /// would otherwise count as lost.
+    fn announce_deletion(&self, log_start: Offset) {
+        let (topic, index) = (self.topic.as_str(), self.key.index);
+        self.checkpoints.set_offsets(topic, index, self.checkpoints.get(topic, index).recovery_point, log_start);
+        // The deletion proceeds after an error, because it may free the space that the write needs.
+        let _ = self.checkpoints.write();
     }
 
     /// Returns the wall-clock time in milliseconds at which the oldest segment expires. Returns `None` if that segment

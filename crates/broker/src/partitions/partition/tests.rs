@@ -297,6 +297,15 @@ fn replica_on_a_full_disk_applies_retention_without_the_controller() {
 }
 
 #[test]
+fn deletion_on_a_full_disk_does_not_look_like_a_loss_after_a_crash() {
+    let partition = Fixture::with_three_segments().partition;
+    partition.dir.record_disk_full(0);
+    assert!(partition.apply_retention(LogOptions::default().retention_ms + 1) > 0);
+    let on_disk = Checkpoints::open(partition.dir.clone()).expect("the checkpoints load");
+    assert_eq!(on_disk.get("t", 0).log_start_offset, 3);
+}
+
+#[test]
 fn switch_to_sync_mode_flushes_records_after_pending_fsync() {
     let fixture = Fixture::new("sync");
     let first = fixture.append(0).ack;
