@@ -15,6 +15,8 @@ use chronik_env::Env;
 use chronik_env::random::Random;
 use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_metadata::Image;
+use chronik_metadata::feature_level::LATEST_LEVEL;
+use chronik_protocol::types::BrokerId;
 use chronik_quorum::{ControllerHandle, LeaderInfo};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -40,11 +42,13 @@ const REPORT_LINES: usize = 5;
 pub struct Options<'a> {
     /// The name that identifies the simulation in failure messages.
     pub name: String,
-    /// The RNG seed for the network and the order of tasks. [`simulate`](crate::script::simulate) also derives the disk and broker
-    /// seeds from it.
+    /// The RNG seed for the network and the order of tasks. [`simulate`](crate::script::simulate) also derives the disk
+    /// and broker seeds from it.
     pub seed: u64,
     /// Settings for all brokers, which extend or override the simulator's defaults.
     pub settings: &'a [(&'a str, &'a str)],
+    /// The brokers that start with the previous version; see [`Cluster::set_old`].
+    pub old_nodes: &'a [usize],
     /// The maximum one-way network latency.
     pub max_latency: Duration,
     /// The simulated time within which a script must finish.
@@ -62,6 +66,7 @@ impl Options<'_> {
             name: name.into(),
             seed: 1,
             settings: &[],
+            old_nodes: &[],
             max_latency,
             time_limit,
             step_timeout: DEFAULT_STEP_TIMEOUT,
@@ -116,6 +121,11 @@ pub fn name(node: usize) -> String {
     format!("broker-{}", node + 1)
 }
 
+/// Returns the `node.id` of the broker with index `node`.
+pub fn node_id(node: usize) -> BrokerId {
+    node as BrokerId + 1
+}
+
 impl Cluster {
     /// Creates a simulation with one broker per disk. No broker runs before [`Cluster::boot`] is called.
     pub fn new(options: Options<'_>, disks: Vec<SimDisk>, make_env: Rc<EnvFactory>) -> Self {
@@ -128,7 +138,7 @@ impl Cluster {
             // An empty host makes the broker advertise its host name, which the other hosts can resolve.
             settings.push(("advertised.listeners".to_owned(), format!("PLAINTEXT://:{PORT}")));
         }
-        Cluster {
+        let cluster = Cluster {
             executor,
             network,
             settings,
@@ -140,7 +150,24 @@ impl Cluster {
             watchdog: Watchdog::new(options.name, machines, options.step_timeout),
             _log_guard: trace.capture_logs(),
             trace,
-        }
+        };
+        options.old_nodes.iter().for_each(|node| cluster.set_old(*node, true));
+        cluster
+    }
+
+    /// Sets whether a broker that is not running starts as the previous version, which supports one feature level less.
+    pub fn set_old(&self, node: usize, is_old: bool) {
+        let old_nodes = &mut self.checker.lock().old_nodes;
+        if is_old {
+            old_nodes.insert(node_id(node), LATEST_LEVEL - 1)
+        } else {
+            old_nodes.remove(&node_id(node))
+        };
+    }
+
+    /// Returns whether the broker runs or starts as the previous version.
+    pub fn is_old(&self, node: usize) -> bool {
+        self.checker.lock().old_nodes.contains_key(&node_id(node))
     }
 
     /// Returns the number of brokers, including those that are not running.
@@ -272,9 +299,10 @@ impl Cluster {
     pub fn boot(&mut self, node: usize) {
         self.network.power_on(node);
         let settings = [&self.settings[..], &[("node.id".to_owned(), (node + 1).to_string())]].concat();
+        let level = self.checker.lock().old_nodes.get(&node_id(node)).copied();
         let node = &self.nodes[node];
         let env = (self.make_env)(&node.machine, &node.disk.lock());
-        self.executor.spawn(&node.machine, run_broker(node.clone(), env, settings, self.trace.clone()));
+        self.executor.spawn(&node.machine, run_broker(node.clone(), env, settings, level, self.trace.clone()));
     }
 
     /// Requests a clean shutdown of the broker. [`Cluster::has_stopped`] reports when it is complete.
@@ -370,9 +398,10 @@ impl Cluster {
 }
 
 /// Runs a broker process: starts the broker, waits for a stop request or a fatal error, and shuts it down.
-async fn run_broker(node: Node, env: Env, settings: Vec<(String, String)>, trace: Trace) {
+async fn run_broker(node: Node, env: Env, settings: Vec<(String, String)>, level: Option<u32>, trace: Trace) {
     let name = node.machine.name().to_owned();
-    let (settings, config) = settings::resolve(&settings);
+    let (settings, mut config) = settings::resolve(&settings);
+    config.supported_feature_level = level;
     match Broker::start(env, Arc::new(NoLoggers), settings, config).await {
         Ok(broker) => {
             node.process.lock().on_start(&broker);

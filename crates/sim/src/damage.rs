@@ -6,11 +6,13 @@ use std::path::{Path, PathBuf};
 
 use chronik_env::fs::{Disk, read_file, replace_file};
 use chronik_env::sim_disk::{CrashMode, SimDisk};
+use chronik_metadata::feature_level::Feature;
 use chronik_metadata::record::QuorumMember;
 use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::rng::Rng;
+use chronik_protocol::types::Offset;
 
-use crate::clients::TOPIC;
+use crate::clients::{TOPIC, unclean};
 use crate::cluster::{self, Cluster};
 use crate::files::{Files, read_files, write_files};
 use crate::plan::{FaultKind, Finale, Plan};
@@ -29,6 +31,13 @@ pub enum Damage {
     Restore,
     Rollback,
     EmptyDisk,
+    /// The data directory is replaced with a current copy of itself, which loses nothing.
+    Copy,
+    /// A record of the topic with unclean elections is corrupted, or its whole segment is deleted.
+    Record {
+        offset: Offset,
+        deletes_segment: bool,
+    },
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -71,7 +80,7 @@ impl Saboteur {
 
     /// Notes which bad nodes are ready, and copies the disk of one from time to time.
     pub fn observe(&mut self, cluster: &Cluster) {
-        if self.bad_nodes.is_empty() || !self.are_minority(cluster) {
+        if self.bad_nodes.is_empty() || !self.are_tolerated(cluster) {
             return;
         }
         self.intact.extend(self.bad_nodes.iter().filter(|node| cluster.start_result(**node) == Some(Ok(()))));
@@ -83,15 +92,17 @@ impl Saboteur {
         }
     }
 
-    /// Returns whether the bad nodes are certain to be a minority of the voters.
-    fn are_minority(&self, cluster: &Cluster) -> bool {
+    /// Returns whether the bad nodes are certain to be a minority of the voters, and the cluster's feature level
+    /// includes the protection against them.
+    fn are_tolerated(&self, cluster: &Cluster) -> bool {
         let image = cluster.checker().lock().newest_image().unwrap_or_default();
-        image.quorum().filter(|member| member.role == QuorumMember::VOTER).count() > 2 * self.bad_nodes.len()
+        let voters = image.quorum().filter(|member| member.role == QuorumMember::VOTER).count();
+        voters > 2 * self.bad_nodes.len() && image.supports(Feature::LogReports)
     }
 
-    /// Damages the disk of a bad node, unless the bad nodes could be a majority of the voters.
+    /// Damages the disk of a node, unless the damage could destroy data that the cluster must keep.
     pub fn damage(&mut self, cluster: &mut Cluster, node: usize, damage: Damage) {
-        if !self.are_minority(cluster) {
+        if !matches!(damage, Damage::Copy | Damage::Record { .. }) && !self.are_tolerated(cluster) {
             return;
         }
         cluster.trace().note(format_args!("DAMAGE {} {damage:?}", cluster::name(node)));
@@ -115,6 +126,13 @@ impl Saboteur {
                     }
                     _ => cluster.replace_disk_of_member(node, snapshot),
                 }
+            }
+            Damage::Copy => {
+                let disk = cluster.disk(node);
+                restore_files(&disk.image(CrashMode::KeepAll, 0), &disk).expect("the disks should have no faults");
+            }
+            Damage::Record { offset, deletes_segment } => {
+                damage_record(&cluster.disk(node), offset, deletes_segment).expect("the disk should have no faults");
             }
             Damage::CorruptFiles => {
                 for _ in 0..*self.rng.pick(&[1, 1, 1, 3]) {
@@ -206,6 +224,24 @@ impl Saboteur {
         cluster.set_checked(0, true);
         Ok(())
     }
+}
+
+/// Flips a bit in the batch at `offset` of the topic with unclean elections, or deletes the segment that contains it.
+fn damage_record(disk: &SimDisk, offset: Offset, deletes_segment: bool) -> io::Result<()> {
+    let directory = Path::new(DATA_DIR).join(format!("{}-0", unclean::TOPIC));
+    for path in files_below(disk, &directory).iter().filter(|path| path.extension().is_some_and(|end| end == "log")) {
+        let segment = read_file(disk, path, u64::MAX)?.unwrap_or_default();
+        let last_byte = |position: usize| {
+            let header = BatchHeader::parse(&segment[position..]).filter(|header| header.base_offset == offset)?;
+            Some(position + header.size()? - 1).filter(|last| *last < segment.len())
+        };
+        match batch_positions(&segment).into_iter().find_map(last_byte) {
+            Some(_) if deletes_segment => disk.remove_file(path).and_then(|()| disk.sync_dir(&directory))?,
+            Some(position) => disk.corrupt(path, |contents| contents[position] ^= 1)?,
+            None => {}
+        }
+    }
+    Ok(())
 }
 
 /// Replaces the data directory on `disk` with copies of the files on `backup`.

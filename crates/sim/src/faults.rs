@@ -15,6 +15,7 @@ use crate::cluster::{self, Cluster};
 use crate::damage::{DATA_DIR, Damage, Saboteur};
 use crate::machine::{ClockError, DiskTiming};
 use crate::network::Link;
+use crate::plan::Plan;
 
 /// The time for which a broker that has exited stays down, in simulated milliseconds.
 const RESTART_DELAY_MS: u64 = 300;
@@ -38,6 +39,12 @@ pub enum Fault {
         node: usize,
         outage: Outage,
         damage: Option<Damage>,
+    },
+    /// The broker is down, and restarts with the previous version if `is_old`, or else with the current one.
+    Reinstall {
+        node: usize,
+        outage: Outage,
+        is_old: bool,
     },
     /// The node crashes within its next blocking job that has at least this many disk operations.
     InterruptJob {
@@ -109,6 +116,12 @@ pub struct FaultDriver {
     processes: Vec<Process>,
     /// The damage to do to each node's disk before its next start.
     damage: Vec<Vec<Damage>>,
+    /// For each node whose version changes at its next start, whether it gets the previous version.
+    reinstalls: Vec<Option<bool>>,
+    /// The node that is removed from the cluster during the simulation, if any.
+    leaving_node: Option<usize>,
+    /// Whether that node has been stopped permanently.
+    has_left: bool,
     /// For each node whose disk is full, the capacity in bytes.
     capacities: Vec<Option<u64>>,
     /// The number of hosts when the links were last set.
@@ -119,13 +132,17 @@ pub struct FaultDriver {
 
 impl FaultDriver {
     /// Creates a driver for a cluster in which no broker has started yet.
-    pub fn new(nodes: usize, mut schedule: Vec<ScheduledFault>, saboteur: Saboteur, rng: Rng) -> Self {
+    pub fn new(plan: &Plan, mut schedule: Vec<ScheduledFault>, saboteur: Saboteur, rng: Rng) -> Self {
+        let nodes = plan.nodes;
         schedule.reverse();
         FaultDriver {
             pending: schedule,
             active: Vec::new(),
             processes: vec![Process::Down; nodes],
             damage: vec![Vec::new(); nodes],
+            reinstalls: vec![None; nodes],
+            leaving_node: plan.leaving_node,
+            has_left: false,
             capacities: vec![None; nodes],
             hosts: 0,
             saboteur,
@@ -145,6 +162,23 @@ impl FaultDriver {
         self.active.iter_mut().for_each(|scheduled| scheduled.until_ms = now_ms);
         self.pending =
             faults.into_iter().map(|fault| ScheduledFault { at_ms: now_ms, until_ms: u64::MAX, fault }).collect();
+    }
+
+    /// Returns whether a broker is shutting down. It still counts as running, but its restart may damage its disk.
+    pub fn has_stopping_node(&self) -> bool {
+        self.processes.iter().any(|process| matches!(process, Process::Stopping { .. }))
+    }
+
+    /// Shuts down the node that leaves the cluster, and never starts it again.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a task is in a busy loop.
+    pub fn stop_leaving_node(&mut self, cluster: &mut Cluster) -> Result<(), String> {
+        let Some(node) = self.leaving_node.filter(|_| !self.has_left) else { return Ok(()) };
+        cluster.trace().note(format_args!("FAULT {} is stopped permanently", cluster::name(node)));
+        self.has_left = true;
+        self.start(cluster, &Fault::Down { node, outage: Outage::Shutdown, damage: None })
     }
 
     /// Starts and ends the faults that are due, and starts the brokers that should be running.
@@ -197,7 +231,12 @@ impl FaultDriver {
                     (Outage::Shutdown, _) => {}
                 }
             }
+            Fault::Reinstall { node, outage, is_old } => {
+                self.reinstalls[node] = Some(is_old);
+                self.start(cluster, &Fault::Down { node, outage, damage: None })?;
+            }
             Fault::FullDisk { node, free_bytes } => {
+                cluster.disk(node).clear_faults();
                 cluster.disk(node).set_capacity(CAPACITY);
                 let space = cluster.disk(node).space(Path::new("/")).expect("a simulated disk should report its space");
                 self.capacities[node] = Some(space.total_bytes - space.free_bytes + free_bytes);
@@ -221,6 +260,9 @@ impl FaultDriver {
     fn supervise(&mut self, cluster: &mut Cluster, node: usize) -> bool {
         let (now_ms, before) = (cluster.now_ms(), self.processes[node]);
         let has_exited = cluster.has_stopped(node) || matches!(cluster.start_result(node), Some(Err(_)));
+        if matches!(cluster.start_result(node), Some(Err(error)) if error.ends_with("upgrade this node")) {
+            self.reinstalls[node] = Some(false);
+        }
         let is_overdue = matches!(before, Process::Stopping { since_ms } if now_ms > since_ms + SHUTDOWN_TIMEOUT_MS);
         if cluster.machine(node).is_interrupted() {
             let interrupts =
@@ -246,16 +288,29 @@ impl FaultDriver {
             let fault = Fault::Down { node, outage: Outage::Crash(CrashMode::Process), damage: None };
             self.active.push(ScheduledFault { at_ms: now_ms, until_ms: now_ms + RESTART_DELAY_MS, fault });
         }
-        let keeps_down = |active: &ScheduledFault| matches!(active.fault, Fault::Down { node: n, .. } if n == node);
-        if self.processes[node] == Process::Down && !self.active.iter().any(keeps_down) {
+        let keeps_down = |active: &ScheduledFault| matches!(active.fault, Fault::Down { node: n, .. } | Fault::Reinstall { node: n, .. } if n == node);
+        let has_left = self.has_left && self.leaving_node == Some(node);
+        if self.processes[node] == Process::Down && !has_left && !self.active.iter().any(keeps_down) {
             cluster.disk(node).clear_faults();
             for damage in std::mem::take(&mut self.damage[node]) {
                 self.saboteur.damage(cluster, node, damage);
+            }
+            if let Some(is_old) = self.reinstalls[node].take().filter(|is_old| !is_old || self.can_downgrade(cluster)) {
+                cluster.trace().note(format_args!("FAULT {} starts with is_old={is_old}", cluster::name(node)));
+                cluster.set_old(node, is_old);
             }
             cluster.boot(node);
             self.processes[node] = Process::Running;
         }
         before != self.processes[node]
+    }
+
+    /// Returns whether a member that stays in the cluster runs the previous version. Otherwise the controller may
+    /// already be raising the feature level.
+    fn can_downgrade(&self, cluster: &Cluster) -> bool {
+        let image = cluster.checker().lock().newest_image().unwrap_or_default();
+        let is_member = |node: usize| image.quorum().any(|member| member.node_id == cluster::node_id(node));
+        (0..cluster.size()).any(|node| Some(node) != self.leaving_node && cluster.is_old(node) && is_member(node))
     }
 
     /// Sets every link and machine to the state that the active faults imply.
@@ -274,7 +329,7 @@ impl FaultDriver {
         }
         for ScheduledFault { at_ms, until_ms, fault } in &self.active {
             match *fault {
-                Fault::Down { .. } | Fault::FullDisk { .. } | Fault::ReplacedMetadata => {}
+                Fault::Down { .. } | Fault::Reinstall { .. } | Fault::FullDisk { .. } | Fault::ReplacedMetadata => {}
                 Fault::InterruptJob { node, operations, .. } => {
                     timings[node].interrupt_at_operations = Some(operations)
                 }

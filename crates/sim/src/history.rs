@@ -9,12 +9,16 @@ use parking_lot::Mutex;
 use crate::checks::groups::GroupHistory;
 use crate::checks::records::RecordChecker;
 use crate::checks::register::Register;
+use crate::checks::unclean::UncleanHistory;
 use crate::clients::compaction::Table;
 
 #[derive(Default)]
 pub struct History {
     pub records: RecordChecker,
-    pub group: GroupHistory,
+    groups: BTreeMap<&'static str, GroupHistory>,
+    pub unclean: UncleanHistory,
+    /// Whether the operator has decided to stop the node that leaves the cluster.
+    pub stops_leaving_node: bool,
     /// For each topic whose `retention.ms` the clients change, a model of the values that a read may return.
     pub configs: BTreeMap<String, Register>,
     pub topics_created: Vec<String>,
@@ -24,4 +28,10 @@ pub struct History {
     pub compacted: Option<Table>,
     /// The ID and history of the last topic of the workload that recreates a topic, once it has finished.
     pub recreated: Option<(Uuid, Arc<Mutex<History>>)>,
+}
+
+impl History {
+    pub fn group(&mut self, group_id: &'static str) -> &mut GroupHistory {
+        self.groups.entry(group_id).or_default()
+    }
 }

@@ -10,7 +10,9 @@ use std::collections::BTreeSet;
 
 use chronik_env::sim_disk::{CrashMode, DiskCall, Failure};
 use chronik_protocol::rng::Rng;
+use chronik_protocol::types::Offset;
 
+use crate::checks::groups::SESSION_TIMEOUT_MS;
 use crate::cluster::{self, PORT};
 use crate::damage::Damage;
 use crate::faults::{Fault, Outage, ScheduledFault};
@@ -49,7 +51,7 @@ pub enum FaultKind {
     SlowDisk,
     /// The disks of any subset of the nodes are full or nearly full.
     FullDisk,
-    /// One kind of disk operation fails on a node, for all files or for some.
+    /// One kind of disk operation fails on a node, for all files or for some. A rare operation fails on all nodes.
     FailingDisk,
     /// A wall clock jumps or drifts: by up to a month on a bad node, and by minutes on another node.
     WrongClock,
@@ -63,6 +65,12 @@ pub enum FaultKind {
     IgnoredFsync,
     /// A standalone node starts once with an outdated, truncated or missing metadata log, which is then restored.
     ReplacedMetadata,
+    /// The same record of the topic of [`Workload::UncleanElections`] is corrupted or deleted on any subset of the
+    /// nodes.
+    CorruptReplicas,
+    /// Some nodes start with the previous version. Nodes are restarted to upgrade them, or to downgrade them while
+    /// another node still runs the previous version.
+    Upgrade,
 }
 
 use FaultKind::*;
@@ -83,6 +91,25 @@ const LOCAL_FAULTS: [FaultKind; 11] = [
 ];
 const CLUSTER_FAULTS: [FaultKind; 4] = [Partition, BrokenLinks, FlappingLinks, Dns];
 const DATA_LOSS_FAULTS: [FaultKind; 4] = [CorruptFiles, Restore, EmptyDisk, IgnoredFsync];
+/// Disk operations that are too rare to fail by chance, each with a part of its path.
+const RARE_CALLS: [(DiskCall, &str); 16] = [
+    (DiskCall::Inspect, ""),
+    (DiskCall::Inspect, "-"),
+    (DiskCall::Entry, "-delete"),
+    (DiskCall::Entry, "audited"),
+    (DiskCall::Entry, "__meta"),
+    (DiskCall::Entry, ".swap"),
+    (DiskCall::Open, "stray"),
+    (DiskCall::Open, ".log"),
+    (DiskCall::Open, "quorum-"),
+    (DiskCall::Open, "unclean-partitions"),
+    (DiskCall::Read, "index"),
+    (DiskCall::Read, "stray"),
+    (DiskCall::Write, ".checkpoint"),
+    (DiskCall::Write, ".cleaned"),
+    (DiskCall::Write, "quorum-state"),
+    (DiskCall::SyncData, ".cleaned"),
+];
 
 /// A workload that a seed can enable in addition to the producers and consumers of the test topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,9 +136,15 @@ pub enum Workload {
     Retention,
     /// The controller receives delayed requests from brokers that have restarted.
     StaleRequests,
+    /// Members of a consumer group (KIP-848) commit offsets.
+    ConsumerGroup,
+    /// Clients use a topic with `min.insync.replicas=1` and unclean leader elections.
+    UncleanElections,
+    /// A peer sends malformed inter-node requests.
+    Garbage,
 }
 
-const WORKLOADS: [Workload; 11] = {
+const WORKLOADS: [Workload; 14] = {
     use Workload::*;
     [
         Topics,
@@ -125,6 +158,9 @@ const WORKLOADS: [Workload; 11] = {
         Compaction,
         Retention,
         StaleRequests,
+        ConsumerGroup,
+        UncleanElections,
+        Garbage,
     ]
 };
 
@@ -138,6 +174,8 @@ pub enum Finale {
     /// The disk of a bad node is rolled back to a block-level snapshot while the other nodes are healthy. At other
     /// times such a rollback can be undetectable (decision 0045).
     Rollback,
+    /// All nodes are shut down, and start again on copies of their data directories.
+    MovedCluster,
 }
 
 /// Everything that a seed determines before its simulation starts. Times are in simulated milliseconds.
@@ -155,6 +193,10 @@ pub struct Plan {
     pub min_replicas: usize,
     /// The nodes that may lose data or have a clock that is far off.
     pub bad_nodes: Vec<usize>,
+    /// The nodes that start with the previous version.
+    pub old_nodes: Vec<usize>,
+    /// The node that an operator removes from the cluster during the faults, if any.
+    pub leaving_node: Option<usize>,
     /// Whether records are acknowledged before they are flushed (`flush.mode=async`).
     pub is_async: bool,
     /// The enabled fault kinds.
@@ -184,20 +226,33 @@ impl Plan {
         kinds.insert(*rng.pick(&LOCAL_FAULTS[..4]));
         kinds.extend(choose(rng, &[WrongClock], 3));
         kinds.extend(if nodes == 1 { choose(rng, &[ReplacedMetadata], 4) } else { choose(rng, &CLUSTER_FAULTS, 3) });
-        let loses_data = nodes >= 3 && rng.one_in(2);
+        kinds.extend(choose(rng, &[CorruptReplicas], 10));
+        kinds.extend(choose(rng, &[Upgrade], 4));
+        let upgrades = kinds.contains(&Upgrade);
+        let old_count = if upgrades { *rng.pick(&[1, 2, nodes, nodes]) } else { 0 };
+        let old_nodes = subset(rng, nodes, old_count);
+        // A removal can leave too few voters to tolerate a node that is down or has lost data.
+        let leaving_node = (nodes > replication_factor && rng.one_in(3)).then(|| rng.below(nodes as u64) as usize);
+        let loses_data = nodes >= 3 && leaving_node.is_none() && rng.one_in(2);
         if loses_data {
             kinds.extend(choose(rng, &DATA_LOSS_FAULTS, 4));
             kinds.insert(*rng.pick(&[CorruptFiles, CorruptFiles, CorruptFiles, Restore, EmptyDisk]));
         }
+        // The guarantees against a bad node begin when the upgrade is complete (decision 0050). The other faults that
+        // destroy data wait for that.
+        kinds.retain(|kind| *kind != IgnoredFsync || !upgrades);
         // A cluster may wait for a node that is down if another node has lost data.
         let finale = match rng.below(8) {
-            0..3 if founders >= 3 && !loses_data => Some(Finale::NodeStaysDown(rng.below(nodes as u64) as usize)),
+            0..3 if founders >= 3 && !loses_data && leaving_node.is_none() => {
+                Some(Finale::NodeStaysDown(rng.below(nodes as u64) as usize))
+            }
             3 => Some(Finale::AllDisksFull),
             4 if loses_data => Some(Finale::Rollback),
+            5 if nodes > 1 && rng.one_in(2) => Some(Finale::MovedCluster),
             _ => None,
         };
         let needs_replicas = loses_data || matches!(finale, Some(Finale::NodeStaysDown(_)));
-        let is_async = (loses_data || nodes == 1) && rng.one_in(6);
+        let is_async = (loses_data && !upgrades || nodes == 1) && rng.one_in(6);
         let servers: Vec<_> = (0..founders).map(|node| format!("{}:{PORT}", cluster::name(node))).collect();
         let mut number = |values: &[u64]| rng.pick(values).to_string();
         let mut settings = vec![
@@ -213,6 +268,11 @@ impl Plan {
             ("leader.imbalance.check.interval.seconds", number(&[1, 3, 300])),
             ("group.min.session.timeout.ms", "1000".to_owned()),
             ("group.initial.rebalance.delay.ms", "100".to_owned()),
+            ("group.consumer.min.session.timeout.ms", "1000".to_owned()),
+            ("group.consumer.session.timeout.ms", SESSION_TIMEOUT_MS.to_string()),
+            ("group.consumer.min.heartbeat.interval.ms", "100".to_owned()),
+            ("group.consumer.heartbeat.interval.ms", "300".to_owned()),
+            ("group.consumer.assignment.interval.ms", number(&[0, 500])),
             ("log.flush.offset.checkpoint.interval.ms", number(&[700, 3_000, 60_000])),
             ("log.check.interval.ms", number(&[2_000, 600_000])),
             ("log.retention.check.interval.ms", number(&[500, 2_000])),
@@ -220,22 +280,31 @@ impl Plan {
             ("log.index.interval.bytes", number(&[500, 4_096])),
             ("log.cleaner.backoff.ms", "1000".to_owned()),
             ("log.cleaner.dedupe.buffer.size", "1048576".to_owned()),
-            ("offsets.retention.check.interval.ms", number(&[1_000, 600_000])),
         ];
         let mut workloads = choose(rng, &WORKLOADS, 3);
+        workloads.extend(kinds.contains(&CorruptReplicas).then_some(Workload::UncleanElections));
         // A drain can leave too few voters to tolerate a node that is down or has lost data.
-        workloads.retain(|workload| *workload != Workload::Drains || nodes > 1 && !needs_replicas);
+        workloads
+            .retain(|workload| *workload != Workload::Drains || nodes > 1 && !needs_replicas && leaving_node.is_none());
         // A node that runs with an outdated metadata log would accept the stale requests.
         workloads.retain(|workload| *workload != Workload::StaleRequests || !kinds.contains(&ReplacedMetadata));
         settings.extend(workloads.contains(&Workload::Configs).then(|| ("metadata.read.quorum", "true".to_owned())));
+        // This check deletes an empty group without offsets. Its epochs then start again, as in Kafka, but the checker
+        // identifies an assignment by its epoch.
+        let is_checked_often = rng.one_in(2) && !workloads.contains(&Workload::ConsumerGroup);
+        settings.extend(is_checked_often.then(|| ("offsets.retention.check.interval.ms", "1000".to_owned())));
         settings.extend((nodes > 1).then(|| ("controller.quorum.bootstrap.servers", servers.join(","))));
+        // During an upgrade, a partition that is reduced to one replica gets no removal bound (decision 0050).
+        let min_replicas = if upgrades { nodes.min(2) } else { 1 };
         Plan {
             seed,
             nodes,
             founders,
             replication_factor,
-            min_replicas: if needs_replicas { replication_factor } else { 1 },
+            min_replicas: if needs_replicas { replication_factor } else { min_replicas },
             bad_nodes,
+            old_nodes,
+            leaving_node,
             is_async,
             kinds,
             workloads,
@@ -251,6 +320,11 @@ impl Plan {
         self.settings.iter().find(|(key, _)| *key == name).map(|(_, value)| value.as_str())
     }
 
+    /// Returns the nodes that are members of the cluster at the end.
+    pub fn staying_nodes(&self) -> impl Iterator<Item = usize> {
+        (0..self.nodes).filter(|node| Some(*node) != self.leaving_node)
+    }
+
     /// Returns the fault schedule in time order.
     pub(crate) fn schedule(&self, rng: &mut Rng) -> Vec<ScheduledFault> {
         let mut faults = Vec::new();
@@ -258,8 +332,8 @@ impl Plan {
             let fault = Fault::Down { node, outage: Outage::Crash(CrashMode::Process), damage: None };
             faults.push(ScheduledFault { at_ms: 0, until_ms: rng.below(self.duration_ms), fault });
         }
-        // Corruption has the most variants, so it is chosen more often.
-        let weight = |kind: &FaultKind| if *kind == CorruptFiles { 3 } else { 1 };
+        // The kinds with many variants or several steps are chosen more often.
+        let weight = |kind: &FaultKind| if matches!(kind, CorruptFiles | FailingDisk | Upgrade) { 3 } else { 1 };
         let kinds: Vec<_> = self.kinds.iter().flat_map(|kind| vec![*kind; weight(kind)]).collect();
         // Some runs make long progress between faults, and in others many faults overlap.
         let max_interval_ms = 500 + rng.below(4_000);
@@ -338,22 +412,21 @@ impl Plan {
                     DiskCall::Open,
                     DiskCall::Entry,
                 ]);
-                // A failed fsync can lose records that were acknowledged before they were flushed.
-                let call = if self.is_async && !self.bad_nodes.contains(&node) { DiskCall::Read } else { call };
-                let failure = if call == DiskCall::Write && rng.one_in(2) { Failure::NoSpace } else { Failure::Eio };
                 let path = *rng.pick(&["", "", "audited", "compacted", "__meta", "checkpoint", "snapshot", "index"]);
-                vec![Fault::FailingDisk {
-                    node,
-                    path,
-                    call,
-                    failure,
-                    after: rng.below(20) >> rng.below(4),
-                    times: *rng.pick(&[1, u64::MAX]),
-                }]
+                let (is_rare, times) = (rng.one_in(2), *rng.pick(&[1, u64::MAX]));
+                let (call, path) = if is_rare { *rng.pick(&RARE_CALLS) } else { (call, path) };
+                let after = if is_rare { 0 } else { rng.below(20) >> rng.below(4) };
+                let failure = if call == DiskCall::Write && rng.one_in(2) { Failure::NoSpace } else { Failure::Eio };
+                let fault = |node| {
+                    // A failed fsync can lose records that were acknowledged before they were flushed.
+                    let call = if self.is_async && !self.bad_nodes.contains(&node) { DiskCall::Read } else { call };
+                    Fault::FailingDisk { node, path, call, failure, after, times }
+                };
+                (0..self.nodes).filter(|other| is_rare || *other == node).map(fault).collect()
             }
             WrongClock => {
                 let node = self.bad_nodes.first().copied().filter(|_| !rng.one_in(4)).unwrap_or(node);
-                let is_far_off = self.bad_nodes.contains(&node);
+                let is_far_off = self.bad_nodes.contains(&node) && self.old_nodes.is_empty();
                 let sign = *rng.pick(&[-1, 1]);
                 let (jump_ms, drift) = match (is_far_off, rng.one_in(3)) {
                     (true, true) => (0, 1 << rng.below(18)),
@@ -365,6 +438,27 @@ impl Plan {
             }
             IgnoredFsync => vec![Fault::IgnoredFsync { node: *rng.pick(&self.bad_nodes) }],
             ReplacedMetadata => vec![Fault::ReplacedMetadata],
+            CorruptReplicas => {
+                let damage = Damage::Record {
+                    offset: (rng.below(20) >> rng.below(4)) as Offset,
+                    deletes_segment: rng.one_in(4),
+                };
+                let outage = *rng.pick(&[Outage::Shutdown, Outage::Crash(CrashMode::Process)]);
+                let count = count.max(*rng.pick(&[1, self.nodes]));
+                let nodes = subset(rng, self.nodes, count).into_iter();
+                nodes.map(|node| Fault::Down { node, outage, damage: Some(damage) }).collect()
+            }
+            Upgrade => {
+                let outage = *rng.pick(&[Outage::Shutdown, Outage::Shutdown, Outage::Crash(CrashMode::Process)]);
+                let count = *rng.pick(&[1, 2, self.nodes]);
+                match rng.one_in(4) {
+                    true => vec![Fault::Reinstall { node, outage, is_old: true }],
+                    false => {
+                        let nodes = subset(rng, self.nodes, count).into_iter();
+                        nodes.map(|node| Fault::Reinstall { node, outage, is_old: false }).collect()
+                    }
+                }
+            }
             CorruptFiles | Restore | EmptyDisk => {
                 let damage = match kind {
                     CorruptFiles => Damage::CorruptFiles,

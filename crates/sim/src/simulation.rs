@@ -10,13 +10,14 @@ use std::time::Duration;
 use chronik_env::random::Random;
 use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_metadata::Image;
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::record::QuorumMember;
 use chronik_protocol::rng::Rng;
 
 use crate::clients::records::Producer;
 use crate::clients::{
-    PARTITIONS, RunContext, commits, compaction, configs, members, offsets, reassignments, records, recreated_topics,
-    stale_requests, topics,
+    PARTITIONS, RunContext, commits, compaction, configs, consumers, decommission, garbage, members, offsets,
+    reassignments, records, recreated_topics, stale_requests, topics, unclean,
 };
 use crate::cluster::{self, Cluster, Options};
 use crate::damage::{Damage, Saboteur};
@@ -64,6 +65,7 @@ pub fn run(plan: &Plan) -> SimulationResult {
     let options = Options {
         seed: rng.next_u64(),
         settings: &settings,
+        old_nodes: &plan.old_nodes,
         max_latency: Duration::from_millis(plan.max_latency_ms),
         ..Options::new(format!("seed {}", plan.seed))
     };
@@ -73,7 +75,7 @@ pub fn run(plan: &Plan) -> SimulationResult {
         Cluster::new(options, disks, Rc::new(move |machine, disk| sim_env::env(machine, disk, seeds.next_u64())));
     cluster.trace().note(format_args!("{plan:?}"));
     let saboteur = Saboteur::new(plan, Rng(rng.next_u64()));
-    let faults = FaultDriver::new(plan.nodes, plan.schedule(&mut rng), saboteur, rng);
+    let faults = FaultDriver::new(plan, plan.schedule(&mut rng), saboteur, rng);
     let mut simulation = Simulation { plan, run: RunContext::new(&cluster, plan, random), cluster, faults };
     let result = catch_unwind(AssertUnwindSafe(|| simulation.run_phases())).unwrap_or_else(|panic| {
         let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
@@ -96,6 +98,8 @@ pub fn run(plan: &Plan) -> SimulationResult {
 
 impl Simulation<'_> {
     fn run_phases(&mut self) -> Result<(), String> {
+        let plan = self.plan;
+        let has_converged = |cluster: &Cluster| has_converged(cluster, plan);
         self.start_workloads();
         self.run_until(self.plan.duration_ms)?;
         if let Some(Finale::NodeStaysDown(node)) = self.plan.finale.filter(|_| self.tolerates_a_failure()) {
@@ -106,6 +110,19 @@ impl Simulation<'_> {
         self.cluster.network().retransmit_now();
         self.wait_until("L1: the workloads did not finish", |cluster| cluster.running_clients().next().is_none())?;
         self.wait_until("L1: the cluster did not converge", has_converged)?;
+        if !plan.old_nodes.is_empty() {
+            let old: Vec<_> = plan.staying_nodes().filter(|node| self.cluster.is_old(*node)).collect();
+            self.restart(&old, |node| Fault::Reinstall { node, outage: Outage::Shutdown, is_old: false })?;
+            self.wait_until("L4: the upgrade did not complete", |cluster| {
+                let level = cluster.checker().lock().newest_image().map(|image| image.feature_level());
+                level == Some(LATEST_LEVEL) && has_converged(cluster)
+            })?;
+        }
+        if plan.finale == Some(Finale::MovedCluster) {
+            let copy = |node| Fault::Down { node, outage: Outage::Shutdown, damage: Some(Damage::Copy) };
+            self.restart(&Vec::from_iter(plan.staying_nodes()), copy)?;
+            self.wait_until("L1: the cluster did not converge after it was moved", has_converged)?;
+        }
         if self.plan.workloads.contains(&Workload::Reassignments) {
             self.run_client("L1: a reassignment did not complete", "final-mover", reassignments::audit)?;
             self.wait_until("L1: the cluster did not converge after a reassignment", has_converged)?;
@@ -127,7 +144,7 @@ impl Simulation<'_> {
             self.set_faults(Vec::new())?;
         }
         self.wait_until("M4: a node did not catch up with the metadata", |cluster| {
-            (0..cluster.size()).all(|node| cluster.checker().lock().check_caught_up(&cluster::name(node)).is_empty())
+            plan.staying_nodes().all(|node| cluster.checker().lock().check_caught_up(&cluster::name(node)).is_empty())
         })?;
         match self.cluster.checker().lock().cluster_count() {
             1 => Ok(()),
@@ -137,6 +154,9 @@ impl Simulation<'_> {
 
     /// Applies the faults that are due, and runs the cluster for one tick or until `limit_ms`.
     fn step(&mut self, limit_ms: u64) -> Result<(), String> {
+        if self.run.history.lock().stops_leaving_node {
+            self.faults.stop_leaving_node(&mut self.cluster)?;
+        }
         self.faults.tick(&mut self.cluster)?;
         let until_ms = limit_ms.min(self.cluster.now_ms() + TICK_MS).min(self.faults.next_change_ms());
         self.cluster.run(until_ms, &mut || false)?;
@@ -156,10 +176,19 @@ impl Simulation<'_> {
         self.faults.tick(&mut self.cluster)
     }
 
-    /// Runs the cluster until `is_done`, or fails with `violation` when the liveness bound is exceeded.
+    /// Takes `nodes` down with `fault`, and lets them start again when all of them have stopped.
+    fn restart(&mut self, nodes: &[usize], fault: fn(usize) -> Fault) -> Result<(), String> {
+        self.set_faults(nodes.iter().copied().map(fault).collect())?;
+        let have_stopped = |cluster: &Cluster| nodes.iter().all(|node| cluster.start_result(*node).is_none());
+        self.wait_until("L1: a node did not shut down", have_stopped)?;
+        self.set_faults(Vec::new())
+    }
+
+    /// Runs the cluster until `is_done` and no broker is shutting down, or fails with `violation` when the liveness
+    /// bound is exceeded.
     fn wait_until(&mut self, violation: &str, is_done: impl Fn(&Cluster) -> bool) -> Result<(), String> {
         let deadline_ms = self.cluster.now_ms() + LIVENESS_BOUND_MS;
-        while !is_done(&self.cluster) {
+        while !is_done(&self.cluster) || self.faults.has_stopping_node() {
             if self.cluster.now_ms() >= deadline_ms {
                 return Err(format!("{violation} within {LIVENESS_BOUND_MS} ms\n{}", self.describe()));
             }
@@ -216,6 +245,9 @@ impl Simulation<'_> {
         for partition in 0..PARTITIONS {
             self.add(&format!("consumer-{partition}"), move |run| records::consume(run, partition));
         }
+        if let Some(node) = self.plan.leaving_node {
+            self.add("remover", move |run| decommission::remove_node(run, node));
+        }
         for workload in &self.plan.workloads {
             match workload {
                 Workload::Topics => self.add("creator", topics::create_in_loop),
@@ -243,6 +275,11 @@ impl Simulation<'_> {
                 Workload::RecreatedTopic => self.add("recreator", recreated_topics::recreate_in_loop),
                 Workload::Compaction => self.add("key-writer", compaction::write),
                 Workload::Retention => {}
+                Workload::ConsumerGroup => {
+                    ["assignee-1", "assignee-2"].into_iter().for_each(|name| self.add(name, consumers::run_member))
+                }
+                Workload::UncleanElections => self.add("unclean-client", unclean::run_clients),
+                Workload::Garbage => self.add("bad-peer", garbage::send),
                 Workload::StaleRequests => {
                     let controllers = self.cluster.controllers();
                     self.add("stale-sender", |run| stale_requests::send_after_restarts(run, controllers));
@@ -266,11 +303,11 @@ fn unhealthy_partitions(image: &Image) -> Vec<String> {
     .collect()
 }
 
-/// Returns whether all brokers are running and unfenced, and all replicas are in sync.
-fn has_converged(cluster: &Cluster) -> bool {
+/// Returns whether all brokers that stay in the cluster are running and unfenced, and all replicas are in sync.
+fn has_converged(cluster: &Cluster, plan: &Plan) -> bool {
     let image = cluster.checker().lock().newest_image().unwrap_or_default();
-    (0..cluster.size()).all(|node| cluster.start_result(node) == Some(Ok(())))
-        && image.brokers().count() == cluster.size()
+    plan.staying_nodes().all(|node| cluster.start_result(node) == Some(Ok(())))
+        && image.brokers().count() == plan.staying_nodes().count()
         && fenced_brokers(&image).next().is_none()
         && unhealthy_partitions(&image).is_empty()
 }
@@ -290,5 +327,6 @@ async fn audit(run: RunContext) {
     members::audit(&run).await;
     configs::audit(&run).await;
     compaction::audit(&run).await;
+    unclean::audit(&run).await;
     recreated_topics::audit(&run).await;
 }

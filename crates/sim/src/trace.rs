@@ -14,6 +14,10 @@ use tracing::{Event, Metadata, Subscriber};
 use crate::executor::elapsed_ms;
 use crate::machine::Machine;
 
+/// A part of the controller's log message about a request that the feature level does not allow. An earlier version
+/// could not decode that request.
+const TOO_EARLY: &str = "rejected a request that was sent too early";
+
 /// For the source file and line of each log statement, the number of times that it was reached.
 pub type LogSites = BTreeMap<(&'static str, u32), u64>;
 
@@ -100,6 +104,9 @@ impl Subscriber for TraceSubscriber {
             let mut text = EventText(String::new());
             event.record(&mut text);
             self.0.note(format_args!("{} {}{}", machine.name(), event.metadata().level(), text.0));
+            if text.0.contains(TOO_EARLY) {
+                self.0.report_violation(format!("M14:{}", text.0));
+            }
             if let Some(site) = event.metadata().file().zip(event.metadata().line()) {
                 *self.0.0.lock().sites.entry(site).or_default() += 1;
             }

@@ -116,7 +116,8 @@ impl Disk for SimDisk {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
-        let inner = self.0.lock();
+        let mut inner = self.0.lock();
+        inner.check_fault(DiskCall::Inspect, dir)?;
         let tree = &inner.state.visible;
         let entries = tree.dir(lookup(tree, dir)?).ok_or(io::ErrorKind::NotADirectory)?;
         let entry = |(name, inode): (&Arc<str>, &Inode)| {
@@ -127,7 +128,8 @@ impl Disk for SimDisk {
     }
 
     fn names(&self, dir: &Path) -> io::Result<Vec<String>> {
-        let inner = self.0.lock();
+        let mut inner = self.0.lock();
+        inner.check_fault(DiskCall::Inspect, dir)?;
         let tree = &inner.state.visible;
         let entries = tree.dir(lookup(tree, dir)?).ok_or(io::ErrorKind::NotADirectory)?;
         Ok(entries.keys().map(|name| name.to_string()).collect())
@@ -152,7 +154,8 @@ impl Disk for SimDisk {
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
-        let inner = self.0.lock();
+        let mut inner = self.0.lock();
+        inner.check_fault(DiskCall::Inspect, path)?;
         lookup(&inner.state.visible, path)?;
         Ok(Space { free_bytes: inner.capacity.saturating_sub(inner.used), total_bytes: inner.capacity })
     }

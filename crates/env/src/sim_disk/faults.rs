@@ -16,6 +16,8 @@ pub enum DiskCall {
     Open,
     /// Opening a directory to sync it.
     OpenDir,
+    /// Listing a directory or querying the free space. A gate does not block these calls.
+    Inspect,
     /// Reading from a file.
     Read,
     /// Writing to or resizing a file.
@@ -108,7 +110,7 @@ impl Faults {
             DiskCall::SyncData | DiskCall::SyncDir => {
                 rng.with_probability(rates.sync_error_ppm).then_some(Failure::Eio)
             }
-            DiskCall::Open | DiskCall::OpenDir | DiskCall::Entry => None,
+            DiskCall::Open | DiskCall::OpenDir | DiskCall::Inspect | DiskCall::Entry => None,
         }
     }
 }

@@ -64,12 +64,15 @@ impl CommittedLog {
         self.0.get(&offset)
     }
 
-    /// Appends the next committed metadata log entry. Returns a violation if it changes the voter set unsafely.
+    /// Appends the next committed metadata log entry. Returns a violation if it changes the voter set unsafely, or if
+    /// the feature level does not allow one of its records.
     pub fn append(&mut self, entry: &Entry) -> Vec<String> {
         let before = self.0.last_key_value().map(|(_, image)| image.clone()).unwrap_or_default();
         let mut image = before.clone();
         image.apply(entry.offset, entry.epoch, &entry.records);
-        let violations = check_voter_change(&before, &image);
+        let mut violations = check_voter_change(&before, &image);
+        let too_new = entry.records.iter().filter(|record| !before.supports(record.feature()));
+        violations.extend(too_new.map(|record| format!("M14: the feature level does not allow {record:?}")));
         self.0.insert(entry.offset, image);
         violations
     }

@@ -87,6 +87,13 @@ impl GroupHistory {
         }
     }
 
+    /// Records that a member has revoked one partition.
+    pub fn record_partition_revocation(&mut self, partition: PartitionId, member_id: &str) {
+        if let Some(owner) = self.owners.get_mut(&partition).filter(|owner| owner.member_id == member_id) {
+            owner.has_revoked = true;
+        }
+    }
+
     /// Records that a member has revoked all of its partitions.
     pub fn record_revocation(&mut self, member_id: &str) {
         for owner in self.owners.values_mut().filter(|owner| owner.member_id == member_id) {

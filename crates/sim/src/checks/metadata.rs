@@ -48,6 +48,8 @@ pub struct MetadataChecker {
     /// The partition count that the test requested for each topic name. If the test runs several clusters, the count
     /// applies to all of them.
     requested_partitions: BTreeMap<String, usize>,
+    /// The highest feature level of each node that runs an earlier version.
+    pub old_nodes: BTreeMap<BrokerId, u32>,
 }
 
 struct NodeState {
@@ -192,6 +194,11 @@ impl MetadataChecker {
         // The cluster ID is unknown until the first log entry is applied.
         let Some(cluster_id) = image.cluster_id().map(str::to_owned) else { return violations };
         violations.extend(check_isrs(image));
+        for (id, supported) in self.old_nodes.iter().filter(|(_, supported)| **supported < image.feature_level()) {
+            if image.broker(*id).is_some() || image.quorum().any(|member| member.node_id == *id) {
+                violations.push(format!("M14: node {id} is a member, but supports only feature level {supported}"));
+            }
+        }
         violations.extend(self.requested_partitions.iter().filter_map(|(name, partitions)| {
             let count = image.topic(name)?.partitions().len();
             (count < *partitions)

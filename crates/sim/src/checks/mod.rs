@@ -19,12 +19,14 @@
 //! | M11 | Majorities of successive voter sets overlap, and no epoch starts with a voter change | [`committed`] |
 //! | M12 | The changes made by one request become visible atomically | [`metadata`] |
 //! | M13 | The offset of the image that a process publishes never decreases | [`metadata`] |
+//! | M14 | No member is sent a record or request that its version does not support | [`metadata`], [`committed`] |
 //! | G1 | An acknowledged offset commit is never lost or rolled back | [`metadata`], [`register`] |
 //! | G2 | Requests from a stale group generation have no effect | [`groups`] |
 //! | G3 | A partition is owned by at most one group member at a time | [`groups`] |
 //! | G4 | A group has one coordinator at a time | [`committed`] |
 //!
-//! [`records`] checks the data invariants D1 to D5, D8, D12 and D13, which are listed in docs/testing.md.
+//! [`records`] checks the data invariants D1 to D5, D8, D12 and D13, and [`unclean`] checks D15. They are listed
+//! in docs/testing.md.
 
 pub mod committed;
 pub mod groups;
@@ -32,6 +34,7 @@ pub mod metadata;
 pub mod processes;
 pub mod records;
 pub mod register;
+pub mod unclean;
 
 #[cfg(test)]
 mod tests;

@@ -17,8 +17,8 @@ use crate::checks::register::Register;
 const KEY: &str = "retention.ms";
 /// The default value of `retention.ms`: 7 days.
 const DEFAULT: i64 = 7 * 24 * 3600 * 1000;
-const TOPIC_RESOURCE: i8 = 2;
-const BROKER_RESOURCE: i8 = 4;
+pub(super) const TOPIC_RESOURCE: i8 = 2;
+pub(super) const BROKER_RESOURCE: i8 = 4;
 
 /// Increases a topic's `retention.ms` in a loop. If a request fails, moves on to a new topic,
 /// because the delayed request could otherwise overwrite a later value.
@@ -94,8 +94,9 @@ fn update_register(run: &RunContext, topic: &str, update: impl FnMut(&mut Regist
     run.history.lock().configs.get_mut(topic).into_iter().for_each(update);
 }
 
-/// Sets a config of the resource with the given type and name. Returns the error code, or `None` if there was no response.
-async fn set(client: &mut Client, resource: (i8, &str), key: &'static str, value: String) -> Option<i16> {
+/// Sets a config of the resource with the given type and name. Returns the error code, or `None` if there was no
+/// response.
+pub(super) async fn set(client: &mut Client, resource: (i8, &str), key: &'static str, value: String) -> Option<i16> {
     const SET: i8 = 0;
     let config = AlterableConfig::default()
         .with_name(StrBytes::from_static_str(key))

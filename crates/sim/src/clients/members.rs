@@ -14,7 +14,7 @@ use chronik_protocol::messages::{
 };
 use tokio::time::sleep;
 
-use super::{Client, PARTITIONS, RETRY_BACKOFF, RunContext, commits};
+use super::{Client, PARTITIONS, RETRY_BACKOFF, RunContext, commits, consumers};
 use crate::checks::groups::{self, SESSION_TIMEOUT_MS};
 use crate::checks::metadata::AckedWrite;
 use crate::sim_env::elapsed_ms;
@@ -63,7 +63,7 @@ pub async fn run_member(run: RunContext) {
             member.commit_stale(earlier.1).await;
         }
         let reason = member.commit_loop(&owned).await;
-        run.history.lock().group.record_revocation(&member.id);
+        run.history.lock().group(GROUP).record_revocation(&member.id);
         if matches!(reason, StopReason::Leave) {
             member.leave().await;
         }
@@ -76,7 +76,7 @@ pub async fn run_member(run: RunContext) {
 pub async fn watch(run: RunContext) {
     let mut client = Client::new(&run);
     while !run.is_over() {
-        if fetch_offset(&mut client, run.below(PARTITIONS as u64) as i32).await.is_none() {
+        if fetch_offset(&mut client, GROUP, run.below(PARTITIONS as u64) as i32).await.is_none() {
             client.use_coordinator(GROUP).await;
         }
         sleep(Duration::from_millis(run.below(200))).await;
@@ -86,10 +86,12 @@ pub async fn watch(run: RunContext) {
 /// Checks, after all faults have ended, that no acknowledged offset commit was lost.
 pub async fn audit(run: &RunContext) {
     let mut client = Client::new(run);
-    for partition in 0..PARTITIONS {
-        client.use_coordinator(GROUP).await;
-        while fetch_offset(&mut client, partition).await.is_none() {
-            client.use_coordinator(GROUP).await;
+    for group_id in [GROUP, consumers::GROUP] {
+        for partition in 0..PARTITIONS {
+            client.use_coordinator(group_id).await;
+            while fetch_offset(&mut client, group_id, partition).await.is_none() {
+                client.use_coordinator(group_id).await;
+            }
         }
     }
 }
@@ -127,7 +129,7 @@ impl Member {
         self.run.trace.note(format_args!("{id} owns {owned:?} in generation {generation}"));
         let mut history = self.run.history.lock();
         for partition in &owned {
-            self.run.report(history.group.record_assignment(*partition, &id, generation, sent_ms, elapsed_ms()));
+            self.run.report(history.group(GROUP).record_assignment(*partition, &id, generation, sent_ms, elapsed_ms()));
         }
         Some(owned)
     }
@@ -137,7 +139,7 @@ impl Member {
     async fn commit_loop(&mut self, owned: &[i32]) -> StopReason {
         let mut positions = Vec::new();
         for partition in owned {
-            match fetch_offset(&mut self.client, *partition).await {
+            match fetch_offset(&mut self.client, GROUP, *partition).await {
                 Some(offset) => positions.push((*partition, offset)),
                 None => return StopReason::Rejoin,
             }
@@ -145,10 +147,10 @@ impl Member {
         while !self.run.is_over() {
             for (partition, offset) in &mut positions {
                 *offset += 1;
-                self.run.history.lock().group.committed(*partition).begin_write(*offset);
+                self.run.history.lock().group(GROUP).committed(*partition).begin_write(*offset);
                 match self.commit(*partition, *offset, self.generation).await {
                     Some(0) => {
-                        self.run.history.lock().group.committed(*partition).confirm_write(*offset);
+                        self.run.history.lock().group(GROUP).committed(*partition).confirm_write(*offset);
                         let (group_id, topic) = (GROUP.to_owned(), self.run.topic.to_owned());
                         self.client
                             .run
@@ -205,7 +207,7 @@ impl Member {
         // A former coordinator that has not yet learned of its replacement also responds with success. Such a heartbeat
         // is ignored, because it does not extend the session on the new coordinator.
         if error == 0 && self.client.check_coordinator(GROUP, request_offset).is_ok() {
-            self.run.history.lock().group.record_heartbeat(&self.id, sent_ms);
+            self.run.history.lock().group(GROUP).record_heartbeat(&self.id, sent_ms);
         }
         Some(error)
     }
@@ -233,10 +235,10 @@ fn assignments(members: &[JoinGroupResponseMember]) -> Vec<SyncGroupRequestAssig
 
 /// Fetches and checks the committed offset of `partition`, which is -1 if there is none. Returns `None` if the request
 /// fails.
-async fn fetch_offset(client: &mut Client, partition: i32) -> Option<i64> {
-    let lower_bound = client.run.history.lock().group.committed(partition).lower_bound();
-    let offset = commits::fetch(client, GROUP, partition).await?;
-    let result = client.run.history.lock().group.committed(partition).check_read(lower_bound, offset);
+pub(super) async fn fetch_offset(client: &mut Client, group_id: &'static str, partition: i32) -> Option<i64> {
+    let lower_bound = client.run.history.lock().group(group_id).committed(partition).lower_bound();
+    let offset = commits::fetch(client, group_id, partition).await?;
+    let result = client.run.history.lock().group(group_id).committed(partition).check_read(lower_bound, offset);
     client.run.report(result);
     Some(offset)
 }

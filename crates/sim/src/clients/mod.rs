@@ -4,6 +4,9 @@
 pub mod commits;
 pub mod compaction;
 pub mod configs;
+pub mod consumers;
+pub mod decommission;
+pub mod garbage;
 pub mod members;
 pub mod offsets;
 pub mod reassignments;
@@ -11,6 +14,7 @@ pub mod records;
 pub mod recreated_topics;
 pub mod stale_requests;
 pub mod topics;
+pub mod unclean;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,8 +51,8 @@ pub struct RunContext {
     pub plan: Arc<Plan>,
     /// The host name of the broker that the client sends requests to.
     pub broker: String,
-    /// The host names of all brokers, used to find partition leaders and group coordinators. Empty if the client only
-    /// uses `broker`.
+    /// The host names of all brokers that stay in the cluster, used to find partition leaders and group coordinators.
+    /// Empty if the client only uses `broker`.
     pub peers: Arc<[String]>,
     /// The topic whose records are checked from producer to consumer.
     pub topic: &'static str,
@@ -68,7 +72,7 @@ impl RunContext {
             name: String::new(),
             plan: Arc::new(plan.clone()),
             broker: cluster::name(0),
-            peers: (0..plan.nodes).map(cluster::name).collect(),
+            peers: plan.staying_nodes().map(cluster::name).collect(),
             topic: TOPIC,
             topic_id: None,
             trace: cluster.trace().clone(),

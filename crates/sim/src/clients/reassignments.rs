@@ -11,6 +11,7 @@ use chronik_protocol::messages::{
 use tokio::time::sleep;
 
 use super::{Client, PARTITIONS, RETRY_BACKOFF, RunContext, compaction, host_of, topics};
+use crate::cluster::node_id;
 use crate::plan::Workload;
 
 /// The target replica list of a partition, with the preferred leader first.
@@ -48,7 +49,7 @@ fn partitions(run: &RunContext) -> Vec<(Client, i32)> {
 
 /// Returns a random subset of the brokers, in random order.
 fn random_target(run: &RunContext) -> Target {
-    let mut ids: Vec<_> = (1..=run.plan.nodes as i32).map(BrokerId).collect();
+    let mut ids: Vec<_> = run.plan.staying_nodes().map(|node| BrokerId(node_id(node))).collect();
     let count = run.plan.min_replicas + run.below((ids.len() + 1 - run.plan.min_replicas) as u64) as usize;
     (0..count).map(|_| ids.swap_remove(run.below(ids.len() as u64) as usize)).collect()
 }

@@ -113,7 +113,14 @@ pub(super) async fn init_producer_id(client: &mut Client) -> i64 {
     }
 }
 
-fn batch(producer: u32, number: u64, count: u64, producer_id: Option<i64>, timestamp_ms: i64, padding: u64) -> Bytes {
+pub(super) fn batch(
+    producer: u32,
+    number: u64,
+    count: u64,
+    producer_id: Option<i64>,
+    timestamp_ms: i64,
+    padding: u64,
+) -> Bytes {
     let mut builder = BatchBuilder::new();
     if let Some(id) = producer_id {
         builder = builder.producer(id, 0, number as i32);
@@ -282,7 +289,7 @@ pub(super) fn decode_batches(mut batches: &[u8]) -> Result<(Vec<records::Record>
     Ok((decoded, next_offset))
 }
 
-fn decode(partition: i32, batches: &[u8]) -> Result<Vec<(Position, RecordId)>, String> {
+pub(super) fn decode(partition: i32, batches: &[u8]) -> Result<Vec<(Position, RecordId)>, String> {
     let identify = |record: records::Record| {
         let (producer, number) = std::str::from_utf8(record.key.as_deref()?).ok()?.split_once(':')?;
         Some(((partition, record.offset), RecordId { producer: producer.parse().ok()?, number: number.parse().ok()? }))
@@ -323,7 +330,11 @@ pub async fn audit(run: &RunContext) {
 }
 
 /// Reads a partition up to its high watermark. Fails unless its log start offset is `start`.
-async fn read_all(client: &mut Client, partition: i32, start: i64) -> Result<BTreeMap<Position, RecordId>, String> {
+pub(super) async fn read_all(
+    client: &mut Client,
+    partition: i32,
+    start: i64,
+) -> Result<BTreeMap<Position, RecordId>, String> {
     let (mut all, mut offset, broker) = (BTreeMap::new(), start, client.run.broker.clone());
     loop {
         let data =

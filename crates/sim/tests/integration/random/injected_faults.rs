@@ -24,7 +24,7 @@ fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
         Fault::LocalClockTrusted => (plan.nodes > 2 && plan.kinds.contains(&FaultKind::WrongClock), &["D", "G1"]),
         Fault::LossyVoterVotes => (corrupts || plan.kinds.contains(&FaultKind::Restore), &["M", "G1"]),
         Fault::TombstonesRemovedEarly => (plan.nodes > 1 && has(Workload::Compaction), &["D14"]),
-        Fault::FeatureLevelRaisedEarly => (plan.nodes > 1, &["M14"]),
+        Fault::FeatureLevelRaisedEarly => (plan.nodes > 1 && !plan.old_nodes.is_empty(), &["M14"]),
         Fault::OutdatedStrayReused => {
             (plan.nodes > 1 && has(Workload::Compaction) && has(Workload::Reassignments), &["D14"])
         }

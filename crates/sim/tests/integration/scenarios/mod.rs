@@ -29,5 +29,6 @@ mod replicas;
 mod stalled;
 mod threads;
 mod tombstones;
+mod upgrades;
 mod versions;
 mod waiting_fetches;
