@@ -288,3 +288,46 @@ fn restored_copy_with_an_uncommitted_later_epoch_beats_complete_replicas() {
         2
     );
 }
+
+#[test]
+fn elections_that_may_lose_records_abort_open_transactions_in_the_same_entry() {
+    for (trust, is_requested, is_aborted) in [
+        (LogTrust::Crashed, false, false),
+        (LogTrust::CrashedAsync, false, true),
+        (LogTrust::Incomplete, false, true),
+        (LogTrust::Crashed, true, true),
+    ] {
+        let mut controller = after_power_loss(&[1, 2, 3]);
+        open_transaction(&mut controller);
+        for id in 1..=3 {
+            controller.handle(1, log_reports(controller.pending_image(), id, |_| LogSummary { trust, ..crashed(5) }));
+        }
+        let records = match is_requested {
+            true => {
+                controller.handle(1, Request::ElectLeaders(ElectLeaders { unclean: true, partitions: None })).records
+            }
+            false => controller.tick(SESSION_MS).records,
+        };
+        assert!(matches!(records[..], [Record::PartitionChange(_), ..]) && state(&controller).0 > 0, "{trust:?}");
+        assert_eq!(has_open_transaction(&controller), !is_aborted, "{trust:?}");
+    }
+}
+
+#[test]
+fn only_replica_aborts_open_transactions_only_if_it_may_have_lost_records() {
+    let mut controller = cluster(1);
+    let partitions = vec![(open_transaction(&mut controller), PartitionId(0))];
+    for lossy_partitions in [Vec::new(), partitions.clone()] {
+        let (broker_id, above_epoch, stays_open) = (BrokerId(1), LeaderEpoch::UNKNOWN, lossy_partitions.is_empty());
+        let partitions = partitions.clone();
+        let request = RaiseLeaderEpochs { broker_id, broker_epoch: None, partitions, above_epoch, lossy_partitions };
+        controller.handle(1, Request::RaiseLeaderEpochs(request));
+        assert_eq!(has_open_transaction(&controller), stays_open);
+    }
+    let topic_id = open_transaction(&mut controller);
+    let log = LogSummary { trust: LogTrust::Incomplete, ..crashed(5) };
+    let reports = vec![LogReport { topic_id, partition: PartitionId(0), leader_epoch: LeaderEpoch(2), log }];
+    let broker_epoch = controller.pending_image().broker(BrokerId(1)).expect("the broker is registered").epoch;
+    controller.handle(1, Request::ReportLogs(ReportLogs { broker_id: BrokerId(1), broker_epoch, reports }));
+    assert!(!has_open_transaction(&controller));
+}
