@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use crate::common::{CommonArgs, NODE_QUERY_TIMEOUT};
 use crate::disk_space::DiskUsage;
 use crate::error::CliError;
+use crate::replicas::stored_topics;
 use crate::report::{Output, Report, check_failures, print_json, print_line};
 
 /// The time in milliseconds that a voter may lag before it is reported as unhealthy. The allowance covers a quick
@@ -52,11 +53,11 @@ pub async fn run(common: &CommonArgs, command: Command) -> Result<(), CliError> 
 
 async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
     let metadata = client.metadata(None, false).await?;
-    let partitions = || metadata.valid_topics().flat_map(|topic| &topic.partitions);
+    let partitions = || stored_topics(&metadata).flat_map(|topic| &topic.partitions);
     let leaderless = partitions().filter(|p| p.leader < 0).count();
     let under_replicated = partitions().filter(|p| p.isr.len() < p.replicas.len()).count();
     let cluster_id = metadata.cluster_id.clone().unwrap_or_default();
-    let (topics, count) = (metadata.valid_topics().count(), partitions().count());
+    let (topics, count) = (stored_topics(&metadata).count(), partitions().count());
     let columns = &["broker", "host", "port", "rack", "controller", "leads", "replicas", "free_bytes", "total_bytes"];
     let mut brokers = Report::new(columns);
     for broker in &metadata.brokers {

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use chronik_client::{Client, ClientError, ConfigEntry, Metadata, PartitionInfo, Reassignment, Resource, ResourceType};
+use chronik_client::{
+    Client, ClientError, ConfigEntry, Metadata, PartitionInfo, Reassignment, Resource, ResourceType, TopicInfo,
+};
 use chronik_metadata::error::PlacementError;
 use chronik_metadata::image::BrokerLoad;
 use chronik_metadata::placement::{BrokerCandidate, ReplicaPlacer};
@@ -15,13 +17,18 @@ use crate::common::NODE_QUERY_TIMEOUT;
 /// The Chronik-specific broker config that makes the controller move leadership off a broker and assign it no new
 /// partitions.
 pub const DRAIN_CONFIG: &str = "broker.drain";
-/// The topic name under which the metadata log appears in Metadata responses. It is excluded from replica counts and
-/// reassignments.
-const METADATA_TOPIC: &str = "__meta";
+/// The topics that are derived from the metadata log. They have no partition logs, so they are excluded from replica
+/// counts and reassignments.
+const DERIVED_TOPICS: [&str; 3] = ["__meta", "__consumer_offsets", "__transaction_state"];
 
-/// Returns every partition with its topic name, excluding the metadata log.
+/// Returns the topics that have partition logs.
+pub fn stored_topics(metadata: &Metadata) -> impl Iterator<Item = &TopicInfo> {
+    metadata.valid_topics().filter(|topic| !DERIVED_TOPICS.contains(&topic.name.as_str()))
+}
+
+/// Returns every partition of the [`stored_topics`] with its topic name.
 pub fn partitions(metadata: &Metadata) -> impl Iterator<Item = (&str, &PartitionInfo)> {
-    let topics = metadata.valid_topics().filter(|topic| topic.name != METADATA_TOPIC);
+    let topics = stored_topics(metadata);
     topics.flat_map(|topic| topic.partitions.iter().map(|partition| (topic.name.as_str(), partition)))
 }
 

@@ -253,6 +253,11 @@ impl DeleteTopicError {
     }
 }
 
+/// The error for a change to the partitions, replicas or configs of a system topic or of the metadata log.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[error("cannot change topic '{0}': it is a read-only view of the cluster metadata")]
+pub struct DerivedTopicError(pub String);
+
 /// An error adding partitions to one topic.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum CreatePartitionsError {
@@ -282,6 +287,9 @@ pub enum CreatePartitionsError {
     /// topic or per cluster.
     #[error("{0}")]
     Limit(#[from] LimitError),
+    /// The topic is derived from the metadata log.
+    #[error(transparent)]
+    Derived(#[from] DerivedTopicError),
 }
 
 impl CreatePartitionsError {
@@ -294,6 +302,7 @@ impl CreatePartitionsError {
             CreatePartitionsError::Assignment(e) => e.code(),
             CreatePartitionsError::Placement(e) => e.code(),
             CreatePartitionsError::Limit(e) => e.code(),
+            CreatePartitionsError::Derived(_) => ErrorCode::InvalidTopicException,
         }
     }
 }
@@ -322,6 +331,9 @@ pub enum SetConfigsError {
     /// one request may write.
     #[error("{0}")]
     Limit(#[from] LimitError),
+    /// The topic is derived from the metadata log.
+    #[error(transparent)]
+    Derived(#[from] DerivedTopicError),
 }
 
 impl SetConfigsError {
@@ -334,6 +346,7 @@ impl SetConfigsError {
             | SetConfigsError::DuplicateResource
             | SetConfigsError::DuplicateKey(_) => ErrorCode::InvalidRequest,
             SetConfigsError::Limit(e) => e.code(),
+            SetConfigsError::Derived(_) => ErrorCode::InvalidTopicException,
         }
     }
 }
@@ -389,6 +402,9 @@ pub enum ReassignmentError {
     /// The request would exceed a cap on the size of the cluster metadata.
     #[error(transparent)]
     Limit(#[from] LimitError),
+    /// The topic is derived from the metadata log.
+    #[error(transparent)]
+    Derived(#[from] DerivedTopicError),
 }
 
 impl ReassignmentError {
@@ -403,6 +419,7 @@ impl ReassignmentError {
             ReassignmentError::NotInProgress => ErrorCode::NoReassignmentInProgress,
             ReassignmentError::WouldLoseData(_) => ErrorCode::InvalidReplicaAssignment,
             ReassignmentError::Limit(e) => e.code(),
+            ReassignmentError::Derived(_) => ErrorCode::InvalidTopicException,
         }
     }
 }

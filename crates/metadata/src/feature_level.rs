@@ -45,6 +45,8 @@ features! {
     ClusterTime = 2,
     /// The metadata log stores transactions, and partition leaders write their markers (decision 0052).
     Transactions = 3,
+    /// The image assigns the offsets of `__consumer_offsets` and `__transaction_state` (decision 0054).
+    SystemTopics = 3,
 }
 
 /// Returns the level that a node supports if its message does not state one.
@@ -113,6 +115,7 @@ impl Record {
                 Feature::Transactions
             }
             MarkersReplicated(_) => Feature::Transactions,
+            SystemPartition(_) => Feature::SystemTopics,
             RemovalBound(_) => Feature::RemovalBounds,
             Group(record) => with_owner(&record.owner),
             ConsumerGroup(record) => with_owner(&record.owner),

@@ -13,6 +13,7 @@
 
 mod credentials;
 mod groups;
+mod system_topics;
 mod transactions;
 
 use std::fmt;
@@ -34,6 +35,7 @@ pub use self::groups::{
     OffsetCommit, OwnedPartitions, PartitionOffset, RemoveConsumerMembers, RemoveGroup, RemoveOffsets, TopicOffsets,
     TopicPartitions,
 };
+pub use self::system_topics::{Deletion, SystemPartitionRecord};
 pub use self::transactions::{
     AbortTransactions, EndTransaction, EndedTransactionRecord, ExtendTransaction, LastTransaction, MarkersReplicated,
     PendingOffset, ProducerRecord, RemoveTransactionalId, StagedOffsets, TransactionalIdRecord,
@@ -580,6 +582,7 @@ records! {
     ConsumerMember(ConsumerMember) = 55 v 1,
     RemoveConsumerMembers(RemoveConsumerMembers) = 56 v 1,
     ConsumerTarget(ConsumerTarget) = 57 v 1,
+    SystemPartition(SystemPartitionRecord) = 58 v 1,
     TransactionalId(TransactionalIdRecord) = 60 v 1,
     RemoveTransactionalId(RemoveTransactionalId) = 61 v 1,
     ExtendTransaction(ExtendTransaction) = 62 v 1,

@@ -19,6 +19,7 @@ const PACKAGES: &[(&str, Option<&str>)] = &[
     ("nodejs", Some("node")),
     ("npm", Some("npm")),
     ("prometheus", None),
+    ("burrow", Some("Burrow")),
     // Network partitions and power loss.
     ("iproute2", Some("ip")),
     ("e2fsprogs", None),
@@ -54,9 +55,11 @@ pub fn install() -> Result<(), Failed> {
     let apt_get = ["DEBIAN_FRONTEND=noninteractive", "apt-get", "--quiet=2"];
     run(as_root()?.args(apt_get).arg("update"))?;
     run(as_root()?.args(apt_get).args(["install", "--yes", "--no-install-recommends"]).args(&missing))?;
-    // Debian starts a Prometheus server that listens on all interfaces. The tests start their own.
-    if missing.contains(&"prometheus") && Path::new("/run/systemd/system").exists() {
-        run(as_root()?.args(["systemctl", "disable", "--now", "prometheus"]))?;
+    // Debian starts these servers, which listen on all interfaces. The tests start their own.
+    for service in ["prometheus", "burrow"] {
+        if missing.contains(&service) && Path::new("/run/systemd/system").exists() {
+            run(as_root()?.args(["systemctl", "disable", "--now", service]))?;
+        }
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ from system.harness.process import T
 from system.harness.wire import NoResponse, decode, describe_quorum_request, metadata_request
 
 META_TOPIC = "__meta"
-INTERNAL_TOPICS = {META_TOPIC, "__audit"}
+INTERNAL_TOPICS = {META_TOPIC, "__audit", "__consumer_offsets", "__transaction_state"}
 """Topics that the broker creates itself."""
 TOPIC_RESOURCE = 2
 """Kafka's config resource type for topics."""

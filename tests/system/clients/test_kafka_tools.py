@@ -3,7 +3,8 @@
 import json
 import re
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -222,6 +223,62 @@ def test_consume_metadata_log(target: Target, tools: Tools, topic: str) -> None:
         wait_until("the existing topic appears in the log", lambda: topic.encode() in reader.stdout.read_bytes())
         tools.topics("--create", "--topic", later := f"{topic}-later")
         wait_until("the new topic appears in the log", lambda: later.encode() in reader.stdout.read_bytes())
+
+
+@contextmanager
+def follow(tools: Tools, topic: str, formatter: str) -> Iterator[Callable[..., Any]]:
+    """Prints a system topic with one of Kafka's formatters. Yields a function that waits for a record and returns it.
+
+    That function takes a condition on the record's value, which is `None` in a tombstone, and fields of its key.
+    """
+    options = ("--topic", topic, "--from-beginning", "--formatter", f"{TOOLS}.consumer.{formatter}MessageFormatter")
+    with tools.background(CONSOLE_CONSUMER, "--bootstrap-server", tools.bootstrap, *options) as reader:
+
+        def records() -> Iterator[Any]:
+            # The formatters print JSON objects without separators, and the last one can be incomplete.
+            text, decoder = reader.stdout.read_text(), json.JSONDecoder()
+            with suppress(json.JSONDecodeError):
+                while text := text.lstrip():
+                    record, end = decoder.raw_decode(text)
+                    text = text[end:]
+                    yield record["key"]["data"], record["value"] and record["value"]["data"]
+
+        def wait_for(accepts: Callable[[Any], object], **key: object) -> Any:
+            def matches() -> list[Any]:
+                return [value for fields, value in records() if key.items() <= fields.items() and accepts(value)]
+
+            return wait_until(f"{formatter}MessageFormatter prints the record for {key}", matches)[-1]
+
+        yield wait_for
+
+
+def test_formatters_decode_offsets_groups_and_tombstones(tools: Tools, topic: str, group: str) -> None:
+    offsets_topic = "__consumer_offsets"
+    with follow(tools, offsets_topic, "Offsets") as offsets, follow(tools, offsets_topic, "GroupMetadata") as groups:
+        for partition in range(3):
+            offsets(lambda value: value and value["offset"] == 10, group=group, topic=topic, partition=partition)
+        assert groups(lambda value: value and not value["members"], group=group)["protocolType"] == "consumer"
+        options = ("--bootstrap-server", tools.bootstrap, "--topic", topic, "--group", topic)
+        with tools.background(CONSOLE_CONSUMER, *options):
+            (member,) = groups(lambda value: value and value["members"], group=topic)["members"]
+            assert member["clientId"] == "console-consumer"
+        tools.groups("--delete", "--group", group)
+        offsets(lambda value: value is None, group=group, topic=topic, partition=0)
+        groups(lambda value: value is None, group=group)
+
+
+def test_formatter_decodes_transaction_state(target: Target, client: Library, tools: Tools, name: str) -> None:
+    ongoing, complete_commit = 1, 4
+    target.create_topic(client, name)
+    producer = transactional_producer(target.bootstrap, name)
+    producer.init_transactions(TIMEOUT_S)
+    producer.begin_transaction()
+    send(producer, name, "open")
+    with follow(tools, "__transaction_state", "TransactionLog") as states:
+        state = states(lambda value: value["transactionStatus"] == ongoing, transactionalId=name)
+        assert state["transactionPartitions"] == [{"topic": name, "partitionIds": [0]}]
+        producer.commit_transaction(TIMEOUT_S)
+        states(lambda value: value["transactionStatus"] == complete_commit, transactionalId=name)
 
 
 def test_change_and_elect_preferred_leader(tools: Tools, topic: str) -> None:

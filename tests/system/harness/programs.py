@@ -30,6 +30,7 @@ BUILD_TIMEOUT_S = 1200
 MIN_VERSIONS = {"go": (1, 26), "node": (18,), "java": (17,), "javac": (17,)}
 DEBIAN_PACKAGES = {
     "build-essential": ("cc", "c++", "make"),
+    "burrow": ("Burrow",),
     "default-jdk-headless": ("java", "javac"),
     "e2fsprogs": ("mkfs.ext4",),
     "iproute2": ("ip", "ss", "tc"),

@@ -43,15 +43,20 @@ impl Topics for ImageTopics {
     }
 
     fn topic(&self, name: &str) -> Option<TopicInfo> {
-        self.0.topic(name).map(|topic| TopicInfo { id: topic.id, partitions: topic.partitions().len() as i32 })
+        self.0.consumable(name).map(|topic| TopicInfo { id: topic.id, partitions: topic.partitions })
     }
 
     fn name(&self, id: TopicId) -> Option<&str> {
-        self.0.topic_by_id(id).map(|topic| topic.name())
+        self.0.consumable_by_id(id).map(|topic| topic.name)
     }
 
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
-        Box::new(self.0.topics().map(|topic| topic.name()))
+        Box::new(
+            self.0
+                .topics()
+                .map(|topic| topic.name())
+                .chain(self.0.system_topics().map(|topic| -> &str { topic.name() })),
+        )
     }
 }
 

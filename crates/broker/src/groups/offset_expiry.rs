@@ -35,8 +35,8 @@ pub(crate) fn expired_offsets(
         (OffsetUsage::Empty, None) => Some(offset.committed_ms),
         // An offset can expire only if no member subscribes to its topic.
         (OffsetUsage::Subscribed(topics), _) => {
-            let topic = image.topic_by_id(offset.topic_id)?;
-            (!topics.contains(topic.name())).then_some(offset.committed_ms)
+            let topic = image.consumable_by_id(offset.topic_id)?;
+            (!topics.contains(topic.name)).then_some(offset.committed_ms)
         }
         (OffsetUsage::Unknown, _) => None,
     };

@@ -33,6 +33,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use chronik_env::Env;
 use chronik_env::block::BlockPool;
+use chronik_metadata::image::SystemPartition;
 use chronik_metadata::request::{RaiseLeaderEpochs, Request};
 use chronik_metadata::{Image, Topic};
 use chronik_protocol::error::ErrorCode;
@@ -243,7 +244,7 @@ impl Partitions {
         drop(self.controller.queue(Request::RaiseLeaderEpochs(request)));
     }
 
-    /// Returns a readable view of a local replica that `from` allows, or of the metadata log.
+    /// Returns a readable view of a local replica that `from` allows, of the metadata log or of a system topic.
     ///
     /// As in Kafka, a replica that cannot serve the read reports a mismatch of `client_epoch` in preference to
     /// `NotLeaderOrFollower`. If the lookup succeeds, the caller must call [`Readable::check_epoch`].
@@ -282,6 +283,9 @@ impl Partitions {
                 Ok(Readable::Meta(MetaPartition { reader, offsets }))
             }
             ResolvedTopic::Meta => Err(ErrorCode::UnknownTopicOrPartition),
+            ResolvedTopic::System(topic) => SystemPartition::new(self.controller.image(), *topic, index)
+                .map(Readable::System)
+                .ok_or(ErrorCode::UnknownTopicOrPartition),
         }
     }
 

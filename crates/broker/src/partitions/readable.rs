@@ -1,10 +1,11 @@
-//! A common read interface for topic partitions and for the metadata log, which is exposed as partition 0 of the topic
-//! `__meta`.
+//! A common read interface for topic partitions, the system topics and the metadata log, which is exposed as partition
+//! 0 of the topic `__meta`.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_env::clock::Clock;
+use chronik_metadata::image::SystemPartition;
 use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{LeaderEpoch, Offset};
@@ -28,10 +29,11 @@ pub(crate) enum ReadFrom {
     AnyReplica,
 }
 
-/// A readable log: a topic partition or the metadata log.
+/// A readable log: a topic partition, the metadata log or a partition of a system topic.
 pub(crate) enum Readable {
     Data(Arc<Partition>),
     Meta(MetaPartition),
+    System(SystemPartition),
 }
 
 /// A view of the metadata log as partition 0 of the topic `__meta`.
@@ -45,41 +47,52 @@ impl Readable {
         match self {
             Readable::Data(partition) => partition.offsets(),
             Readable::Meta(meta) => meta.offsets,
+            Readable::System(partition) => {
+                let (log_end, leader_epoch) = (partition.end_offset(), SystemPartition::LEADER_EPOCH);
+                Offsets { high_watermark: log_end, last_stable: log_end, log_start: Offset(0), log_end, leader_epoch }
+            }
         }
     }
 
     /// Returns a counter that increases as data becomes readable. For a topic partition, it is
-    /// [`Partition::readable_bytes`]. For the metadata log, it is the high watermark, which counts records and so grows
+    /// [`Partition::readable_bytes`]. Otherwise, it is the high watermark, which counts records and so grows
     /// more slowly than the bytes.
     pub(crate) fn progress(&self) -> u64 {
         match self {
             Readable::Data(partition) => partition.readable_bytes(),
-            Readable::Meta(meta) => meta.offsets.high_watermark.0 as u64,
+            Readable::Meta(_) | Readable::System(_) => self.offsets().high_watermark.0 as u64,
         }
     }
 
     pub(crate) fn traffic(&self) -> Option<&Arc<TopicTraffic>> {
         match self {
             Readable::Data(partition) => Some(partition.traffic()),
-            Readable::Meta(_) => None,
+            Readable::Meta(_) | Readable::System(_) => None,
         }
     }
 
-    pub(crate) fn reader(&self) -> &LogReader {
+    /// Returns the reader of the log on disk, or `None` for a system topic.
+    pub(crate) fn reader(&self) -> Option<&LogReader> {
         match self {
-            Readable::Data(partition) => partition.reader(),
-            Readable::Meta(meta) => &meta.reader,
+            Readable::Data(partition) => Some(partition.reader()),
+            Readable::Meta(meta) => Some(&meta.reader),
+            Readable::System(_) => None,
         }
     }
 
+    /// Reads batches from offset `from` up to `end`. A system topic is always read up to its end offset.
     pub(crate) fn read(
         &self,
         from: Offset,
         max_bytes: usize,
         at_least_one: bool,
-        offsets: &Offsets,
+        end: Offset,
     ) -> Result<Bytes, ReadError> {
-        self.reader().read(from, max_bytes, at_least_one, offsets.high_watermark)
+        match self {
+            Readable::Data(partition) => partition.reader().read(from, max_bytes, at_least_one, end),
+            Readable::Meta(meta) => meta.reader.read(from, max_bytes, at_least_one, end),
+            Readable::System(partition) => Ok(partition.read(from, max_bytes, at_least_one)),
+        }
     }
 
     /// Returns the base offset of the first non-empty batch at or after `from`, or `None` if there is none yet or the
@@ -91,7 +104,7 @@ impl Readable {
         clock: &dyn Clock,
     ) -> Option<Offset> {
         loop {
-            let batches = self.read(from, SCAN_BYTES, true, &self.offsets()).ok()?;
+            let batches = self.read(from, SCAN_BYTES, true, self.offsets().high_watermark).ok()?;
             if let Some(found) = batch_headers(&batches).find(|header| header.records_count > 0) {
                 return Some(found.base_offset);
             }
@@ -111,14 +124,17 @@ impl Readable {
     pub(crate) fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
         match self {
             Readable::Data(partition) => partition.end_offset_for_epoch(epoch),
-            Readable::Meta(meta) if epoch == meta.offsets.leader_epoch => (epoch, meta.offsets.log_end),
-            Readable::Meta(_) => (LeaderEpoch::UNKNOWN, Offset::UNKNOWN),
+            _ if epoch == self.offsets().leader_epoch => (epoch, self.offsets().log_end),
+            _ => (LeaderEpoch::UNKNOWN, Offset::UNKNOWN),
         }
     }
 
     /// Returns the leader epoch of the batch that contains `offset`, or -1 if the batch cannot be read.
     pub(crate) fn epoch_of(&self, offset: Offset) -> LeaderEpoch {
-        let batch = self.read(offset, 1, true, &self.offsets()).ok();
+        if let Readable::System(_) = self {
+            return SystemPartition::LEADER_EPOCH;
+        }
+        let batch = self.read(offset, 1, true, self.offsets().high_watermark).ok();
         batch
             .and_then(|batch| BatchHeader::parse(&batch))
             .map_or(LeaderEpoch::UNKNOWN, |header| header.partition_leader_epoch)

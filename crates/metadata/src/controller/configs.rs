@@ -73,6 +73,7 @@ impl EntryBuilder<'_> {
     fn check_resource(&self, resource: &ConfigResource) -> Result<(i32, String), SetConfigsError> {
         match resource {
             ConfigResource::Topic(name) if self.image.topic(name).is_none() => {
+                self.check_not_derived(name)?;
                 Err(SetConfigsError::UnknownTopic(name.clone()))
             }
             ConfigResource::Topic(name) => Ok((RESOURCE_TOPIC, name.clone())),

@@ -50,7 +50,7 @@ impl EntryBuilder<'_> {
         let (mut added, mut may_grow) = (0, false);
         let mut kept = Vec::with_capacity(topics.len());
         for (topic_id, offsets) in
-            topics.into_iter().filter(|(topic_id, _)| self.image.topic_by_id(*topic_id).is_some())
+            topics.into_iter().filter(|(topic_id, _)| self.image.consumable_by_id(*topic_id).is_some())
         {
             let partitions = offsets.into_iter().map(|new| PartitionOffset {
                 partition: new.partition.0,

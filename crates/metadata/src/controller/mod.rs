@@ -33,7 +33,7 @@ use std::collections::BTreeSet;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
 use crate::entry::RECORD_OVERHEAD;
-use crate::error::{HeartbeatError, JoinQuorumError, LimitError, TransactionError};
+use crate::error::{DerivedTopicError, HeartbeatError, JoinQuorumError, LimitError, TransactionError};
 use crate::feature_level::{Feature, LATEST_LEVEL};
 use crate::ids::TopicIdGenerator;
 use crate::image::Image;
@@ -55,8 +55,17 @@ pub use transactions::Entry;
 pub use unclean_recovery::Election;
 
 /// Topic names that clients cannot create: the metadata log, the audit log, and Apache Kafka's internal topics.
-pub const RESERVED_TOPICS: &[&str] =
-    &["__meta", AUDIT_TOPIC, "__cluster_metadata", "__consumer_offsets", "__transaction_state", "__share_group_state"];
+pub const RESERVED_TOPICS: &[&str] = &[
+    META_TOPIC,
+    AUDIT_TOPIC,
+    "__cluster_metadata",
+    "__consumer_offsets",
+    "__transaction_state",
+    "__share_group_state",
+];
+
+/// The name under which the metadata log is exposed as a read-only topic with one partition.
+pub const META_TOPIC: &str = "__meta";
 
 /// The topic to which brokers write audit events, such as configuration changes and denied requests. It cannot be
 /// deleted.
@@ -514,6 +523,16 @@ impl<'a> EntryBuilder<'a> {
         self.image.apply(self.offset, self.epoch, &records);
         changed.assert_valid_in(&self.image);
         self.records.extend(records);
+    }
+
+    /// Rejects a change to a system topic or the metadata log. Before the feature level includes system topics, other
+    /// nodes may be unable to decode this error.
+    fn check_not_derived(&self, name: &str) -> Result<(), DerivedTopicError> {
+        let is_derived = name == META_TOPIC || self.image.system_topic(name).is_some();
+        match is_derived && self.image.supports(Feature::SystemTopics) {
+            true => Err(DerivedTopicError(name.to_owned())),
+            false => Ok(()),
+        }
     }
 
     fn check_partition_limits(&self, topic_partitions: usize, added: usize) -> Result<(), LimitError> {

@@ -34,6 +34,7 @@ impl EntryBuilder<'_> {
     }
 
     fn grow_topic(&mut self, request: NewPartitions) -> Result<(), CreatePartitionsError> {
+        self.check_not_derived(&request.name)?;
         let Some(topic) = self.image.topic(&request.name) else {
             return Err(CreatePartitionsError::UnknownTopic(request.name));
         };

@@ -94,6 +94,7 @@ impl EntryBuilder<'_> {
     }
 
     fn reassign(&mut self, reassignment: Reassignment, may_resize: bool) -> Result<(), ReassignmentError> {
+        self.check_not_derived(&reassignment.topic)?;
         let index = reassignment.partition;
         let topic = self.image.topic(&reassignment.topic).ok_or(ReassignmentError::UnknownTopic(reassignment.topic))?;
         let partition = topic.partition(index).ok_or(ReassignmentError::UnknownPartition(index))?;

@@ -89,7 +89,7 @@ impl EntryBuilder<'_> {
 
     fn check_new_name(&self, topic: &NewTopic) -> Result<TopicName, CreateTopicError> {
         let name = TopicName::new(&topic.name)?;
-        if self.image.topic(name.as_str()).is_some() {
+        if self.image.consumable(name.as_str()).is_some() {
             return Err(CreateTopicError::Exists(name.as_str().to_owned()));
         }
         // The audit topic is exempt from name collisions and the topic limit, so that client topics cannot block its
@@ -209,7 +209,12 @@ impl EntryBuilder<'_> {
                 return Err(DeleteTopicError::Internal(name.clone()));
             }
             (None, TopicRef::Name(name)) => return Err(DeleteTopicError::UnknownName(name.clone())),
-            (None, TopicRef::Id(id)) => return Err(DeleteTopicError::UnknownId(*id)),
+            (None, TopicRef::Id(id)) => {
+                return Err(match self.image.system_topic_by_id(*id) {
+                    Some(topic) => DeleteTopicError::Internal(topic.name().to_owned()),
+                    None => DeleteTopicError::UnknownId(*id),
+                });
+            }
         };
         if occurrences.get(&id).is_some_and(|times| *times > 1) {
             return Err(DeleteTopicError::Duplicate);

@@ -68,7 +68,8 @@ impl Entry<'_> {
             return Err(GroupError::NotCoordinator);
         }
         let mut added = BTreeMap::new();
-        for (topic_id, offsets) in request.topics.iter().filter(|(topic_id, _)| image.topic_by_id(*topic_id).is_some())
+        for (topic_id, offsets) in
+            request.topics.iter().filter(|(topic_id, _)| image.consumable_by_id(*topic_id).is_some())
         {
             for new in offsets {
                 let key = PartitionKey { topic_id: *topic_id, index: new.partition };

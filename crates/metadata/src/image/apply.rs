@@ -31,7 +31,7 @@ impl Image {
                 self.cluster_id = Some(r.cluster_id.as_str().into());
                 self.created_ms = r.created_ms;
             }
-            Record::FeatureLevel(r) => self.feature_level = r.level,
+            Record::FeatureLevel(r) => self.set_feature_level(r.level),
             Record::ControllerElected(r) => self.controller = Some((BrokerId(r.controller_id), r.elected_ms)),
             Record::FinalizedFeature(r) => drop(self.features.insert(r.name.as_str().into(), r.level)),
             Record::QuorumMember(r) if r.role == 0 => drop(self.quorum.remove(&r.member_id)),
@@ -49,15 +49,16 @@ impl Image {
             Record::Config(r) => self.set_config(r),
             Record::Group(r) => self.groups.put(r),
             Record::RemoveGroup(r) => {
-                self.groups.remove(&r.group_id);
+                self.groups.remove(&r.group_id, &self.topics);
                 self.transactions.remove_group(&r.group_id);
             }
-            Record::OffsetCommit(r) => self.groups.commit(r, |topic_id| self.topics.by_id(topic_id).is_some()),
-            Record::RemoveOffsets(r) => self.groups.remove_offsets(r),
+            Record::OffsetCommit(r) => self.groups.commit(r, &self.topics),
+            Record::RemoveOffsets(r) => self.groups.remove_offsets(r, &self.topics),
             Record::ConsumerGroup(r) => self.groups.put_consumer(r),
             Record::ConsumerMember(r) => self.groups.put_consumer_member(r),
             Record::RemoveConsumerMembers(r) => self.groups.remove_consumer_members(r),
             Record::ConsumerTarget(r) => self.groups.put_consumer_target(r),
+            Record::SystemPartition(r) => self.restore_system_partition(r),
             Record::TransactionalId(r) => self.transactions.put(r),
             Record::RemoveTransactionalId(r) => self.transactions.remove(&r.transactional_id),
             Record::ExtendTransaction(r) => self.transactions.extend(r),
@@ -126,7 +127,7 @@ impl Image {
         self.partitions -= topic.partitions().len() as u64;
         self.remove_removal_bounds(&topic);
         self.remove_configs(RESOURCE_TOPIC, topic.name());
-        self.groups.remove_topic(id);
+        self.groups.remove_topic(id, topic.name());
         self.transactions.remove_topic(id);
     }
 
@@ -229,8 +230,8 @@ impl Image {
 
     /// Visits the records that reproduce this image, in canonical order: cluster, features, quorum members, brokers,
     /// topic tombstones, topics with their partitions, removal bounds, configs, producer IDs, consumer groups with
-    /// their offsets, transactional IDs, quotas, SCRAM credentials, delegation tokens, the secret used to make up SCRAM
-    /// salts for unknown users, and ACLs.
+    /// their offsets, transactional IDs, system topics, quotas, SCRAM credentials, delegation tokens, the secret used
+    /// to make up SCRAM salts for unknown users, and ACLs.
     pub(crate) fn for_each_record(&self, mut visit: impl FnMut(&Record)) {
         if let Some(cluster_id) = &self.cluster_id {
             let cluster_id = cluster_id.as_ref().to_owned();
@@ -268,6 +269,7 @@ impl Image {
         }
         self.groups.for_each_record(&mut visit);
         self.transactions.for_each_record(&mut visit);
+        self.for_each_system_record(&mut visit);
         self.quotas.for_each_record(&mut visit);
         self.scram.for_each_record(&mut visit);
         self.delegation_tokens.values().for_each(|token| visit(&Record::DelegationToken((**token).clone())));

@@ -1,10 +1,15 @@
-//! Maps each group to its coordinator. The mapping depends only on the metadata image, so all brokers compute the same
-//! result without communicating.
+//! Maps each group to its coordinator, and each partition of a system topic to its replicas. The mapping depends only
+//! on the metadata image, so all brokers compute the same result without communicating.
 
-use chronik_protocol::types::{BrokerId, Offset};
+use std::cmp::Reverse;
+
+use chronik_protocol::types::{BrokerId, Offset, PartitionId};
 
 use super::{Broker, Image};
 use crate::hash::Fnv128;
+
+/// The replication factor of the system topics, if the cluster has enough brokers.
+const SYSTEM_REPLICAS: usize = 3;
 
 impl Image {
     /// Returns the coordinator for a group ID, or `None` if all brokers are fenced. The group does not have to exist.
@@ -32,6 +37,14 @@ impl Image {
                 .brokers()
                 .filter(|broker| broker.state_change_offset > since)
                 .all(|broker| !may_have_moved_group(broker))
+    }
+
+    /// Returns the brokers to report as the replicas of a partition of a system topic, in order of preference. They are
+    /// ranked like coordinators, with fenced brokers last.
+    pub fn system_replicas(&self, index: PartitionId) -> Vec<BrokerId> {
+        let mut brokers: Vec<_> = self.brokers().collect();
+        brokers.sort_by_key(|broker| (broker.fenced, broker.is_drained, Reverse(weight(index.0 as u64, broker.id))));
+        brokers.iter().take(SYSTEM_REPLICAS).map(|broker| broker.id).collect()
     }
 
     /// Returns `true` if both images share the same broker data, using a pointer comparison. A result of `false` does

@@ -8,6 +8,8 @@ use imbl::{OrdMap, OrdSet};
 use super::consumer::ConsumerGroup;
 use super::name::CompactName;
 use super::offsets::{CommittedOffset, Offsets};
+use super::system_topics::{SystemLog, topic_name};
+use super::topics::Topics;
 use crate::record::{
     ConsumerGroupRecord, ConsumerMember, ConsumerTarget, GroupRecord, OffsetCommit, PartitionOffset, Record,
     RemoveConsumerMembers, RemoveOffsets, TopicOffsets,
@@ -32,6 +34,8 @@ pub struct Group {
     offsets: Offsets,
     /// The principal or IP address whose budget the offsets are charged to. Empty if it is unknown.
     offsets_owner: Arc<str>,
+    /// The offset of `generation` in `__consumer_offsets`, or 0 if there is no generation.
+    pub(super) generation_system_offset: i64,
 }
 
 impl Group {
@@ -83,6 +87,7 @@ pub(super) struct Groups {
     offsets: u64,
     /// The bytes that are charged to each owner. An owner without any is not in the map.
     pub(super) by_owner: OrdMap<Arc<str>, u64>,
+    pub(super) system_log: SystemLog,
 }
 
 impl Groups {
@@ -110,15 +115,19 @@ impl Groups {
     }
 
     pub fn put(&mut self, r: &GroupRecord) {
-        self.change(&r.group_id, |group| {
+        self.change(&r.group_id, |group, log| {
             group.generation = Some(Arc::new(r.clone()));
+            group.generation_system_offset = log.append(&r.group_id, 1);
             group.consumer = None;
         });
     }
 
     pub fn put_consumer(&mut self, r: &ConsumerGroupRecord) {
-        self.change(&r.group_id, |group| {
-            group.generation = None;
+        self.change(&r.group_id, |group, log| {
+            if group.generation.take().is_some() {
+                group.generation_system_offset = 0;
+                log.delete_id(&r.group_id);
+            }
             Arc::make_mut(group.consumer.get_or_insert_default()).put(r);
         });
     }
@@ -137,33 +146,40 @@ impl Groups {
 
     fn change_consumer(&mut self, group_id: &str, change: impl FnOnce(&mut ConsumerGroup)) {
         if self.get(group_id).is_some_and(|group| group.consumer.is_some()) {
-            self.change(group_id, |group| change(Arc::make_mut(group.consumer.get_or_insert_default())));
+            self.change(group_id, |group, _| change(Arc::make_mut(group.consumer.get_or_insert_default())));
         }
     }
 
-    pub fn remove(&mut self, group_id: &str) {
+    pub fn remove(&mut self, group_id: &str, topics: &Topics) {
         let Some((group_id, group)) = self.by_id.remove_with_key(group_id) else { return };
         self.offsets -= group.offsets.len() as u64;
         recharge(&mut self.by_owner, group.charges(&group_id), [None; 2]);
         for topic_id in group.offsets.topics() {
             self.by_topic.remove(&(topic_id, group_id.clone()));
+            let partitions = group.offsets.of_topic(topic_id).map(|committed| committed.partition.0).collect();
+            self.system_log.delete_offsets(&group_id, topic_name(topics, topic_id).unwrap_or_default(), partitions);
         }
+        if group.generation.is_some() {
+            self.system_log.delete_id(&group_id);
+        }
+        self.system_log.remove_id(&group_id);
     }
 
-    /// Applies an offset commit. Offsets for topics that fail `exists` are dropped, so that a recreated topic cannot
+    /// Applies an offset commit. Offsets for topics that do not exist are dropped, so that a recreated topic cannot
     /// inherit them.
-    pub fn commit(&mut self, r: &OffsetCommit, exists: impl Fn(TopicId) -> bool) {
+    pub fn commit(&mut self, r: &OffsetCommit, topics: &Topics) {
         let mut new_topics = Vec::new();
-        self.change(&r.group_id, |group| {
+        self.change(&r.group_id, |group, log| {
             if !r.owner.is_empty() {
                 group.offsets_owner = r.owner.as_str().into();
             }
-            for topic in r.topics.iter().filter(|topic| exists(topic.topic_id.uuid())) {
+            for topic in r.topics.iter().filter(|topic| topic_name(topics, topic.topic_id.uuid()).is_some()) {
                 let topic_id = topic.topic_id.uuid();
                 if !topic.partitions.is_empty() && !group.has_offsets_of(topic_id) {
                     new_topics.push(topic_id);
                 }
-                for committed in &topic.partitions {
+                let first_offset = log.append(&r.group_id, topic.partitions.len());
+                for (position, committed) in (0..).zip(&topic.partitions) {
                     group.offsets.put(CommittedOffset {
                         topic_id,
                         partition: PartitionId(committed.partition),
@@ -171,7 +187,8 @@ impl Groups {
                         offset: Offset(committed.offset),
                         committed_ms: committed.committed_ms,
                         expires_ms: committed.expires_ms.unwrap_or(-1),
-                        metadata: (!committed.metadata.is_empty()).then(|| committed.metadata.as_str().into()),
+                        metadata: (!committed.metadata.is_empty()).then(|| Arc::new(committed.metadata.clone())),
+                        system_offset: first_offset.saturating_add(position),
                     });
                 }
             }
@@ -183,17 +200,17 @@ impl Groups {
         self.by_topic.extend(new_topics.into_iter().map(|topic_id| (topic_id, group_id.clone())));
     }
 
-    pub fn remove_offsets(&mut self, r: &RemoveOffsets) {
+    pub fn remove_offsets(&mut self, r: &RemoveOffsets, topics: &Topics) {
         if self.get(&r.group_id).is_none() {
             return;
         }
         let mut emptied_topics = Vec::new();
-        self.change(&r.group_id, |group| {
+        self.change(&r.group_id, |group, log| {
             for topic in &r.topics {
                 let topic_id = topic.topic_id.uuid();
-                for partition in &topic.partitions {
-                    group.offsets.remove(topic_id, PartitionId(*partition));
-                }
+                let mut removed = topic.partitions.clone();
+                removed.retain(|partition| group.offsets.remove(topic_id, PartitionId(*partition)));
+                log.delete_offsets(&r.group_id, topic_name(topics, topic_id).unwrap_or_default(), removed);
                 if !group.has_offsets_of(topic_id) {
                     emptied_topics.push(topic_id);
                 }
@@ -205,26 +222,32 @@ impl Groups {
     }
 
     /// Removes the committed offsets for a deleted topic from all groups.
-    pub fn remove_topic(&mut self, topic_id: TopicId) {
+    pub fn remove_topic(&mut self, topic_id: TopicId, name: &str) {
         let group_ids: Vec<_> = self.of_topic(topic_id).cloned().collect();
         for group_id in group_ids {
-            self.change(&group_id, |group| {
+            self.change(&group_id, |group, log| {
                 let partitions: Vec<_> =
-                    group.offsets.of_topic(topic_id).map(|committed| committed.partition).collect();
-                partitions.into_iter().for_each(|partition| group.offsets.remove(topic_id, partition));
+                    group.offsets.of_topic(topic_id).map(|committed| committed.partition.0).collect();
+                for partition in &partitions {
+                    group.offsets.remove(topic_id, PartitionId(*partition));
+                }
+                log.delete_offsets(&group_id, name, partitions);
             });
             self.by_topic.remove(&(topic_id, group_id));
         }
     }
 
     /// Modifies a group, creating it first if necessary and removing it afterwards if it is empty.
-    fn change(&mut self, group_id: &str, change: impl FnOnce(&mut Group)) {
-        let group = self.by_id.entry(group_id.into()).or_default();
-        let group = Arc::make_mut(group);
+    fn change(&mut self, group_id: &str, change: impl FnOnce(&mut Group, &mut SystemLog)) {
+        let key = Arc::<str>::from(group_id);
+        let group = Arc::make_mut(self.by_id.entry(key.clone()).or_default());
+        if group.is_empty() {
+            self.system_log.add_id(&key);
+        }
         self.offsets -= group.offsets.len() as u64;
         let before =
             group.charges(group_id).map(|charge| charge.map(|(owner, bytes)| (CompactName::new(owner), bytes)));
-        change(group);
+        change(group, &mut self.system_log);
         if group.offsets.is_empty() {
             group.offsets_owner = Arc::default();
         }
@@ -233,6 +256,22 @@ impl Groups {
         self.offsets += group.offsets.len() as u64;
         if group.is_empty() {
             self.by_id.remove(group_id);
+            self.system_log.remove_id(&key);
+        }
+    }
+
+    pub fn enable_system_log(&mut self) {
+        self.system_log = SystemLog::enabled(&mut self.by_id.keys());
+    }
+
+    /// Gives the next of `offsets` to each generation and committed offset in a partition of `__consumer_offsets`.
+    pub fn assign_system_offsets(&mut self, partition: usize, offsets: &mut dyn Iterator<Item = i64>) {
+        for group_id in self.system_log.ids(partition) {
+            let Some(group) = self.by_id.get_mut(group_id).map(Arc::make_mut) else { continue };
+            if group.generation.is_some() {
+                group.generation_system_offset = offsets.next().unwrap_or_default();
+            }
+            group.offsets.assign_system_offsets(offsets);
         }
     }
 
@@ -269,7 +308,9 @@ impl Groups {
                 + group.offsets.memory_bytes()
         };
         // `by_topic` shares its group ID strings with `by_id`, so they are counted only once.
-        self.iter().map(group_bytes).sum::<usize>() + self.by_topic.len() * size_of::<(TopicId, Arc<str>)>()
+        self.iter().map(group_bytes).sum::<usize>()
+            + self.by_topic.len() * size_of::<(TopicId, Arc<str>)>()
+            + self.system_log.memory_bytes()
     }
 }
 

@@ -15,6 +15,7 @@ mod quotas;
 mod removal_bounds;
 mod scram;
 mod sorted;
+mod system_topics;
 mod tombstones;
 mod topics;
 mod transactions;
@@ -44,6 +45,7 @@ pub use quotas::{QuotaEntity, Quotas};
 pub use removal_bounds::RemovalBound;
 pub(crate) use scram::record as scram_record;
 pub use scram::{ScramCredentials, scram_credential, scram_hash, scram_mechanism};
+pub use system_topics::{ConsumableTopic, SYSTEM_PARTITIONS, SystemPartition, SystemTopic};
 pub use topics::{PartitionDelta, Topic};
 pub use transactions::{
     EndedTransaction, MAX_ENDED_TRANSACTIONS, OpenTransaction, PendingOffsets, Producer, TRANSACTION_PARTITION_BYTES,
@@ -490,8 +492,8 @@ impl Image {
         &self.acls
     }
 
-    /// Returns a hash of the state, excluding the offset and epoch. Equal states have equal hashes regardless of their
-    /// history. Encodes the whole image, at about 3 ns per byte.
+    /// Returns a hash of the state, excluding the offset and epoch. The state includes the offsets of the system
+    /// topics. Encodes the whole image, at about 3 ns per byte.
     pub fn hash(&self) -> u128 {
         let mut hash = Fnv128::default();
         self.for_each_record(|record| hash.update(&record.encode()));

@@ -22,7 +22,10 @@ pub struct CommittedOffset {
     pub committed_ms: i64,
     /// The expiry time in milliseconds since the Unix epoch, or -1 if the group's offset retention applies.
     pub expires_ms: i64,
-    pub(super) metadata: Option<Arc<str>>,
+    /// The metadata, unless it is empty. The pointer to a `String` is half as large as a pointer to a `str`.
+    pub(super) metadata: Option<Arc<String>>,
+    /// The offset of this commit in `__consumer_offsets`.
+    pub(super) system_offset: i64,
 }
 
 /// Checks at compile time that a committed offset is small enough for one million of them to fit in 100 MB of memory.
@@ -31,7 +34,7 @@ const _: () = assert!(size_of::<CommittedOffset>() <= 64);
 impl CommittedOffset {
     /// Returns the metadata string that the client committed with the offset.
     pub fn metadata(&self) -> &str {
-        self.metadata.as_deref().unwrap_or_default()
+        self.metadata.as_deref().map_or("", String::as_str)
     }
 
     fn key(&self) -> (TopicId, PartitionId) {
@@ -102,9 +105,17 @@ impl Offsets {
         self.subtract(replaced);
     }
 
-    pub(super) fn remove(&mut self, topic_id: TopicId, partition: PartitionId) {
+    /// Removes the offset for a partition, and returns whether there was one.
+    pub(super) fn remove(&mut self, topic_id: TopicId, partition: PartitionId) -> bool {
         let removed = self.sorted.remove(|entry| entry.key().cmp(&(topic_id, partition)));
+        let existed = removed.is_some();
         self.subtract(removed);
+        existed
+    }
+
+    /// Gives the next of `offsets` to each committed offset, as its offset in `__consumer_offsets`.
+    pub(super) fn assign_system_offsets(&mut self, offsets: &mut dyn Iterator<Item = i64>) {
+        self.sorted.iter_mut().zip(offsets).for_each(|(committed, offset)| committed.system_offset = offset);
     }
 
     fn subtract(&mut self, removed: Option<CommittedOffset>) {
@@ -116,7 +127,7 @@ impl Offsets {
 
     pub(super) fn memory_bytes(&self) -> usize {
         let metadata_sizes =
-            self.iter().filter_map(|offset| offset.metadata.as_ref()).map(|metadata| 16 + metadata.len());
+            self.iter().filter_map(|offset| offset.metadata.as_ref()).map(|metadata| 40 + metadata.len());
         self.sorted.memory_bytes() + metadata_sizes.sum::<usize>()
     }
 }
@@ -137,6 +148,7 @@ mod tests {
             committed_ms: 0,
             expires_ms: -1,
             metadata: None,
+            system_offset: 0,
         }
     }
 

@@ -85,6 +85,11 @@ impl<T: Clone> SortedList<T> {
         self.chunks.iter().flat_map(|chunk| chunk.iter())
     }
 
+    /// Returns the items for modification, which must not change their order. It copies all shared chunks.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        Arc::make_mut(&mut self.chunks).iter_mut().flat_map(|chunk| Arc::make_mut(chunk).iter_mut())
+    }
+
     /// Returns the items in order, starting at the first one that is not less than the search key.
     pub fn iter_from(&self, mut compare: impl FnMut(&T) -> Ordering) -> impl Iterator<Item = &T> {
         let at = self.chunk_of(&mut compare);

@@ -30,8 +30,8 @@ fn create_topic_errors_use_kafka_error_codes() {
     }
     assert_eq!(named("orders_eu"), 17, "names that differ only in '.' and '_' collide");
     assert_eq!(named("orders.eu"), 36);
-    for reserved in ["__meta", "__cluster_metadata", "__consumer_offsets", "__transaction_state", "__share_group_state"]
-    {
+    assert_eq!(["__consumer_offsets", "__transaction_state"].map(named), [36; 2]);
+    for reserved in ["__meta", "__cluster_metadata", "__share_group_state"] {
         assert_eq!(named(reserved), 29, "{reserved}");
     }
     for partitions in [0, -2, i32::MIN] {

@@ -21,5 +21,6 @@ mod replacements;
 mod scram;
 mod sessions;
 mod snapshots;
+mod system_topics;
 mod unclean_recovery;
 mod upgrades;

@@ -200,6 +200,16 @@ fn pinned() -> Vec<(Record, &'static str)> {
             "0039010a016712016d1a180a1209080706050403020111100f0e0d0c0b0a0912020304",
         ),
         (
+            Record::SystemPartition(SystemPartitionRecord {
+                topic: "s".into(),
+                partition: 3,
+                end_offset: 9,
+                offsets: vec![8, 2],
+                tombstones: vec![Deletion { first_offset: 4, id: "g".into(), topic: "t".into(), partitions: vec![1] }],
+            }),
+            "003a010a017310031809220208022a0b08041201671a0174220101",
+        ),
+        (
             Record::TransactionalId(TransactionalIdRecord {
                 transactional_id: "x".into(),
                 producer: ProducerRecord { id: 7, epoch: 2 },

@@ -50,7 +50,7 @@ async fn handle(cx: &Context<'_>, request: CreateTopicsRequest) -> CreateTopicsR
     for topic in &request.topics {
         match validate(cx, topic) {
             Ok(topic)
-                if image.topic(&topic.name).is_none()
+                if image.consumable(&topic.name).is_none()
                     && !charge_topic_creation(cx, &topic, &defaults, cx.version() >= FIRST_WITH_STRICT_QUOTA) =>
             {
                 let error = ErrorCode::ThrottlingQuotaExceeded;
@@ -59,7 +59,7 @@ async fn handle(cx: &Context<'_>, request: CreateTopicsRequest) -> CreateTopicsR
             Ok(topic) => topics.push(topic),
             // The topic exists, and `TOPIC_ALREADY_EXISTS` takes precedence over `INVALID_CONFIG`. It is forwarded
             // without its invalid configs so that the controller reports that error.
-            Err(_) if image.topic(&topic.name).is_some() => {
+            Err(_) if image.consumable(&topic.name).is_some() => {
                 topics.push(NewTopic { name: topic.name.to_string(), ..NewTopic::default() });
             }
             Err(message) => results.push(error_result(&topic.name, ErrorCode::InvalidConfig, message)),

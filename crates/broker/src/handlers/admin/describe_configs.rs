@@ -22,7 +22,7 @@ use super::Context;
 use crate::handlers::admin::broker_loggers;
 use crate::handlers::prelude::*;
 use crate::handlers::text;
-use crate::topics::META;
+use crate::topics::{self, ResolvedTopic};
 use crate::wire::resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 
 /// The maximum number of groups and client metrics subscriptions in one request. Every name has default configs to
@@ -85,11 +85,10 @@ fn describe(
             let name = TopicName::new(&resource.resource_name)
                 .map_err(|e| (ErrorCode::InvalidTopicException, Some(e.to_string())))?;
             let image = cx.broker.controller.image();
-            if name.as_str() != META && image.topic(name.as_str()).is_none() {
-                return Err((ErrorCode::UnknownTopicOrPartition, None));
-            }
-            let overrides = image.topic_configs(name.as_str());
-            Ok(describe_topic(settings, as_pairs(overrides)))
+            Ok(match topics::find_by_name(&image, name.as_str()).map_err(|error| (error, None))? {
+                ResolvedTopic::System(_) => describe_topic(settings, [("cleanup.policy", "compact")].into_iter()),
+                _ => describe_topic(settings, as_pairs(image.topic_configs(name.as_str()))),
+            })
         }
         BROKER if resource.resource_name.is_empty() => {
             Ok(describe_cluster_defaults(&cx.broker.settings.cluster_wide_settings(&cx.broker.controller.image())))

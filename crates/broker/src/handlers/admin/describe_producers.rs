@@ -11,6 +11,7 @@ use chronik_protocol::types::PartitionId;
 use super::Context;
 use crate::handlers::prelude::*;
 use crate::partitions::Partitions;
+use crate::topics::{self, ResolvedTopic};
 
 define_api! {
     DescribeProducersRequest => async handle;
@@ -24,7 +25,7 @@ async fn handle(cx: &Context<'_>, request: DescribeProducersRequest) -> Describe
     let mut seen = HashMap::<_, HashSet<_>>::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for requested in request.topics {
-        let topic = image.topic(&requested.name);
+        let topic = topics::find_by_name(&image, &requested.name).ok();
         // Duplicate partitions are described only once, so that a small request cannot produce a huge response.
         let seen = seen.entry(requested.name.clone()).or_default();
         let mut partitions = Vec::new();
@@ -33,8 +34,12 @@ async fn handle(cx: &Context<'_>, request: DescribeProducersRequest) -> Describe
                 continue;
             }
             let response = PartitionResponse::default().with_partition_index(index).with_error_message(None);
-            let partition = match topic.filter(|topic| topic.partition(PartitionId(index)).is_some()) {
-                Some(topic) => {
+            let partition = match topic.as_ref().filter(|topic| topic.has_partition(PartitionId(index))) {
+                Some(ResolvedTopic::Meta | ResolvedTopic::System(_)) => {
+                    partitions.push(response);
+                    continue;
+                }
+                Some(ResolvedTopic::Topic(topic)) => {
                     cx.broker.partitions.open(topic, PartitionId(index), Partitions::get_serving_replica).await
                 }
                 None => Err(ErrorCode::UnknownTopicOrPartition),

@@ -13,6 +13,7 @@ use chronik_protocol::types::PartitionId;
 
 use super::Context;
 use crate::handlers::prelude::*;
+use crate::topics::{self, ResolvedTopic};
 use crate::wire::elections::{error_response, result};
 use crate::wire::text;
 
@@ -51,15 +52,18 @@ async fn handle(cx: &Context<'_>, request: ElectLeadersRequest) -> ElectLeadersR
     let is_for_all_partitions = request.topic_partitions.is_none();
     let mut partitions = BTreeSet::new();
     for requested in request.topic_partitions.iter().flatten() {
-        let (topic, mut unknown) = (image.topic(&requested.topic), Vec::new());
+        let (topic, mut rejected) = (topics::find_by_name(&image, &requested.topic).ok(), Vec::new());
         for index in requested.partitions.iter().copied().map(PartitionId) {
-            match topic.filter(|topic| topic.partition(index).is_some()) {
-                Some(topic) => drop(partitions.insert((topic.id, index))),
-                None => unknown.push(result(index, ErrorCode::UnknownTopicOrPartition, "No such topic or partition.")),
+            match topic.as_ref().filter(|topic| topic.has_partition(index)) {
+                Some(ResolvedTopic::Topic(topic)) => drop(partitions.insert((topic.id, index))),
+                Some(_) => {
+                    rejected.push(result(index, ErrorCode::ElectionNotNeeded, "Every broker serves this topic."))
+                }
+                None => rejected.push(result(index, ErrorCode::UnknownTopicOrPartition, "No such topic or partition.")),
             }
         }
-        if !unknown.is_empty() {
-            results.entry(requested.topic.clone()).or_default().append(&mut unknown);
+        if !rejected.is_empty() {
+            results.entry(requested.topic.clone()).or_default().append(&mut rejected);
         }
     }
     let election = ElectLeaders { unclean, partitions: (!is_for_all_partitions).then_some(partitions) };

@@ -8,10 +8,10 @@ use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use chronik_metadata::Image;
 use chronik_protocol::messages::MetadataResponse;
-use chronik_protocol::types::{LeaderEpoch, Offset};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_protocol::{Encodable, ProtoError, Writer};
 
-use super::topic_metadata::describe_all_topics;
+use super::topic_metadata::TopicDescriber;
 use crate::authorization::guards::Finisher;
 use crate::handlers::definition::{Outcome, Output};
 
@@ -46,6 +46,10 @@ struct AllTopicsCacheKey {
     changed_at: Offset,
     /// The leader epoch of the metadata log, which the response lists as the topic `__meta`.
     epoch: LeaderEpoch,
+    /// The ID and role of each quorum member, which determine the replicas of `__meta`.
+    quorum: Vec<(BrokerId, i32)>,
+    /// Each broker's ID and whether it is fenced and drained, which determine the replicas of the system topics.
+    brokers: Vec<(BrokerId, bool, bool)>,
 }
 
 impl Output<MetadataResponse> for CacheableMetadata<'_> {
@@ -55,7 +59,8 @@ impl Output<MetadataResponse> for CacheableMetadata<'_> {
     fn finish(mut self, finisher: Finisher<MetadataResponse>) -> Outcome<Self> {
         if let Some(finish) = finisher {
             if let Some(all) = self.all.take() {
-                self.response.topics = describe_all_topics(&all.image, self.response.controller_id, all.operations);
+                self.response.topics =
+                    TopicDescriber::new(&all.image, self.response.controller_id).all_topics(all.operations);
             }
             finish(&mut self.response);
         }
@@ -71,6 +76,8 @@ impl AllTopics<'_> {
             operations: self.operations,
             changed_at: self.image.topics_version().max(self.image.partitions_version()),
             epoch: self.image.epoch(),
+            quorum: self.image.quorum().map(|member| (member.node_id(), member.role)).collect(),
+            brokers: self.image.brokers().map(|broker| (broker.id, broker.fenced, broker.is_drained)).collect(),
         }
     }
 
@@ -85,7 +92,7 @@ impl AllTopics<'_> {
         if let Some(body) = self.cached(base, version) {
             return Ok(body);
         }
-        let topics = describe_all_topics(&self.image, base.controller_id, self.operations);
+        let topics = TopicDescriber::new(&self.image, base.controller_id).all_topics(self.operations);
         let body = base.clone().with_topics(topics).to_bytes(version)?;
         self.cache.0.store(Some(Arc::new((self.key(base, version), body.clone()))));
         Ok(body)

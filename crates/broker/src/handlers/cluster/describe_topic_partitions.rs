@@ -1,18 +1,18 @@
 //! Handler for DescribeTopicPartitions (75, KIP-966), which describes topics in pages using a cursor.
 
-use chronik_metadata::{Image, Partition, Topic};
+use chronik_metadata::Image;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
 use chronik_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
-use chronik_protocol::types::{BrokerId, TopicName};
+use chronik_protocol::types::TopicName;
 
 use super::Context;
-use super::topic_metadata::{fenced_brokers, offline_replicas};
+use super::topic_metadata::TopicDescriber;
 use crate::handlers::prelude::*;
 use crate::handlers::{operations, wire_name};
-use crate::topics::{META, META_ID, is_internal};
+use crate::topics::{self, ResolvedTopic, is_internal};
 
 define_api! {
     DescribeTopicPartitionsRequest => handle;
@@ -34,9 +34,10 @@ fn handle(cx: &Context<'_>, request: DescribeTopicPartitionsRequest) -> Describe
     if wants_all_topics {
         // Unauthorized topics are filtered out before paging so that the next cursor cannot reveal one.
         let may_describe = |name: &str| cx.access.is_none_or(|access| access.can_describe_topic(name));
-        let all_names = image.topics().map(|topic| topic.name()).chain([META]);
-        let visible = all_names.filter(|name| **name >= *from_topic && may_describe(name));
-        names = visible.take(limit + 1).map(str::to_owned).collect();
+        let is_visible = |name: &&str| **name >= *from_topic && may_describe(name);
+        let stored = image.topics().map(|topic| topic.name()).filter(is_visible).take(limit + 1);
+        let derived = topics::derived(&image).map(|topic| topic.name()).filter(is_visible);
+        names = stored.chain(derived).map(str::to_owned).collect();
     }
     if !wants_all_topics && request.cursor.is_some() && !names.contains(&from_topic) {
         // As in Kafka, the cursor must point to one of the requested topics.
@@ -74,12 +75,7 @@ struct Page {
 
 impl Page {
     fn add(&mut self, cx: &Context<'_>, image: &Image, name: &str, first: usize) {
-        if name == META {
-            self.remaining = self.remaining.saturating_sub(1);
-            self.topics.push(describe_meta(cx, image));
-            return;
-        }
-        let Some(topic) = image.topic(name) else {
+        let Ok(topic) = topics::find_by_name(image, name) else {
             let error = if TopicName::new(name).is_err() {
                 ErrorCode::InvalidTopicException
             } else {
@@ -88,13 +84,14 @@ impl Page {
             self.topics.push(error_topic(name, error));
             return;
         };
-        let count = topic.partitions().len();
+        let count = topic.partition_count();
         let end = count.min(first.saturating_add(self.remaining));
         self.remaining -= end.saturating_sub(first);
         if end < count {
             self.next = Some((name.to_owned(), end));
         }
-        self.topics.push(describe(topic, &fenced_brokers(image), first.min(end)..end));
+        let describer = TopicDescriber::new(image, cx.broker.controller_id(image));
+        self.topics.push(describe(&describer, &topic, first.min(end)..end));
     }
 }
 
@@ -105,49 +102,40 @@ fn error_topic(name: &str, error: ErrorCode) -> DescribeTopicPartitionsResponseT
         .with_topic_authorized_operations(operations::NOT_REQUESTED)
 }
 
-fn describe(topic: &Topic, fenced: &[BrokerId], range: std::ops::Range<usize>) -> DescribeTopicPartitionsResponseTopic {
-    let partitions = range.map(|index| describe_partition(index, &topic.partitions()[index], fenced));
+fn describe(
+    describer: &TopicDescriber<'_>,
+    topic: &ResolvedTopic<'_>,
+    range: std::ops::Range<usize>,
+) -> DescribeTopicPartitionsResponseTopic {
+    let partitions = range.map(|index| describe_partition(describer, topic, index));
     DescribeTopicPartitionsResponseTopic::default()
         .with_name(Some(wire_name(topic.name())))
-        .with_topic_id(topic.id)
+        .with_topic_id(topic.id())
         .with_is_internal(is_internal(topic.name()))
         .with_partitions(partitions.collect())
         .with_topic_authorized_operations(operations::ON_TOPIC)
 }
 
 fn describe_partition(
+    describer: &TopicDescriber<'_>,
+    topic: &ResolvedTopic<'_>,
     index: usize,
-    partition: &Partition,
-    fenced: &[BrokerId],
 ) -> DescribeTopicPartitionsResponsePartition {
+    let partition = describer.partition(topic, index);
+    let elr = match topic {
+        ResolvedTopic::Topic(topic) => topic.partitions()[index].elr().to_vec(),
+        ResolvedTopic::Meta | ResolvedTopic::System(_) => Vec::new(),
+    };
     DescribeTopicPartitionsResponsePartition::default()
-        .with_error_code(if partition.leader < 0 { ErrorCode::LeaderNotAvailable.code() } else { 0 })
-        .with_partition_index(index as i32)
-        .with_leader_id(partition.leader)
-        .with_leader_epoch(partition.leader_epoch.0)
-        .with_replica_nodes(partition.replicas().to_vec())
-        .with_isr_nodes(partition.isr().to_vec())
-        .with_offline_replicas(offline_replicas(partition, fenced))
-        .with_eligible_leader_replicas(Some(partition.elr().to_vec()))
+        .with_error_code(partition.error_code)
+        .with_partition_index(partition.partition_index)
+        .with_leader_id(partition.leader_id)
+        .with_leader_epoch(partition.leader_epoch)
+        .with_replica_nodes(partition.replica_nodes)
+        .with_isr_nodes(partition.isr_nodes)
+        .with_offline_replicas(partition.offline_replicas)
+        .with_eligible_leader_replicas(Some(elr))
         .with_last_known_elr(Some(Vec::new()))
-}
-
-/// Describes the metadata log as a read-only topic, in the same way as the Metadata handler.
-fn describe_meta(cx: &Context<'_>, image: &Image) -> DescribeTopicPartitionsResponseTopic {
-    let controller = cx.broker.controller_id(image);
-    let partition = DescribeTopicPartitionsResponsePartition::default()
-        .with_leader_id(controller)
-        .with_leader_epoch(image.epoch().0)
-        .with_replica_nodes(vec![controller])
-        .with_isr_nodes(vec![controller])
-        .with_eligible_leader_replicas(Some(Vec::new()))
-        .with_last_known_elr(Some(Vec::new()));
-    DescribeTopicPartitionsResponseTopic::default()
-        .with_name(Some(wire_name(META)))
-        .with_topic_id(META_ID)
-        .with_is_internal(true)
-        .with_partitions(vec![partition])
-        .with_topic_authorized_operations(operations::ON_TOPIC)
 }
 
 fn guard(mut request: DescribeTopicPartitionsRequest, access: &Arc<Access>) -> Guarded<DescribeTopicPartitionsRequest> {

@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use chronik_metadata::{Image, Topic};
+use chronik_metadata::Image;
 use chronik_protocol::Uuid;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -14,11 +14,11 @@ use chronik_protocol::types::TopicName;
 use super::Context;
 use super::all_topics::{AllTopics, CacheableMetadata};
 use super::auto_create::AutoCreator;
-use super::topic_metadata::{describe, fenced_brokers, meta_topic};
+use super::topic_metadata::TopicDescriber;
 use crate::handlers::prelude::*;
 use crate::handlers::{operations, text, wire_name};
 use crate::offload::offload_if_many;
-use crate::topics;
+use crate::topics::{self, ResolvedTopic};
 
 /// The first version with the `allow_auto_topic_creation` field.
 const FIRST_WITH_AUTO_CREATE_FLAG: i16 = 4;
@@ -114,11 +114,8 @@ async fn by_name(
     operations: i32,
 ) -> MetadataResponseTopic {
     let image = cx.broker.controller.image();
-    if name == topics::META {
-        return meta_topic(&image, cx.broker.controller_id(&image), operations);
-    }
-    if let Some(topic) = image.topic(name) {
-        return describe(topic, &fenced_brokers(&image), operations);
+    if let Ok(topic) = topics::find_by_name(&image, name) {
+        return describe(cx, &image, &topic, operations);
     }
     let error = if TopicName::new(name).is_err() {
         ErrorCode::InvalidTopicException
@@ -127,7 +124,7 @@ async fn by_name(
             Ok(()) => {
                 let image = cx.broker.controller.image();
                 match image.topic(name) {
-                    Some(topic) => return describe(topic, &fenced_brokers(&image), operations),
+                    Some(topic) => return describe(cx, &image, &ResolvedTopic::Topic(topic), operations),
                     // The topic was deleted immediately after its creation.
                     None => ErrorCode::UnknownTopicOrPartition,
                 }
@@ -143,6 +140,10 @@ async fn by_name(
         .with_topic_authorized_operations(operations::NOT_REQUESTED)
 }
 
+fn describe(cx: &Context<'_>, image: &Image, topic: &ResolvedTopic<'_>, operations: i32) -> MetadataResponseTopic {
+    TopicDescriber::new(image, cx.broker.controller_id(image)).topic(topic, operations)
+}
+
 fn null_name_error() -> MetadataResponseTopic {
     MetadataResponseTopic::default()
         .with_error_code(ErrorCode::InvalidRequest.code())
@@ -152,11 +153,10 @@ fn null_name_error() -> MetadataResponseTopic {
 
 fn by_id(cx: &Context<'_>, id: Uuid, operations: i32) -> MetadataResponseTopic {
     let image = cx.broker.controller.image();
-    match image.topic_by_id(id) {
-        _ if id == topics::META_ID => meta_topic(&image, cx.broker.controller_id(&image), operations),
-        Some(topic) => describe(topic, &fenced_brokers(&image), operations),
-        None => MetadataResponseTopic::default()
-            .with_error_code(ErrorCode::UnknownTopicId.code())
+    match topics::find_by_id(&image, id) {
+        Ok(topic) => describe(cx, &image, &topic, operations),
+        Err(error) => MetadataResponseTopic::default()
+            .with_error_code(error.code())
             .with_name(None)
             .with_topic_id(id)
             .with_topic_authorized_operations(operations::NOT_REQUESTED),
@@ -218,7 +218,7 @@ fn filter_metadata(access: &Access, response: &mut MetadataResponse) {
 /// its response is cached.
 fn described_partitions(request: &MetadataRequest, image: &Image) -> usize {
     let topics = request.topics.iter().flatten().filter_map(|topic| {
-        topic.name.as_ref().and_then(|name| image.topic(name)).or_else(|| image.topic_by_id(topic.topic_id))
+        topic.name.as_ref().and_then(|name| image.consumable(name)).or_else(|| image.consumable_by_id(topic.topic_id))
     });
-    topics.map(Topic::partitions).map(<[_]>::len).sum()
+    topics.map(|topic| topic.partitions as usize).sum()
 }

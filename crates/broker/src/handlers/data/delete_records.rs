@@ -143,7 +143,9 @@ async fn find(
                 .map_err(|e| topics::deleted_topic_error(e, false))?,
             found.id,
         )),
-        ResolvedTopic::Topic(_) | ResolvedTopic::Meta => Err(ErrorCode::InvalidTopicException),
+        ResolvedTopic::Topic(_) | ResolvedTopic::Meta | ResolvedTopic::System(_) => {
+            Err(ErrorCode::InvalidTopicException)
+        }
     }
 }
 

@@ -138,8 +138,9 @@ struct FetchResult<'a> {
     urgent: bool,
     /// Indexes into `partitions` of the `OFFSET_OUT_OF_RANGE` errors for offsets beyond the local log end offset.
     beyond_end: Vec<usize>,
-    /// The position of the metadata log in the fetch order, if it is one of the fetched partitions.
-    meta: Option<u64>,
+    /// The positions in the fetch order of the partitions that change with the metadata image: those of the metadata
+    /// log and of the system topics.
+    derived: Vec<u64>,
     /// The time at which the replication throttle next allows sending data to this follower, if it is throttled.
     throttled_until: Option<Instant>,
 }
@@ -152,7 +153,7 @@ impl<'a> FetchResult<'a> {
             records,
             urgent: false,
             beyond_end: Vec::new(),
-            meta: None,
+            derived: Vec::new(),
             throttled_until: None,
         }
     }
@@ -165,7 +166,7 @@ struct PartitionRead {
     /// The location of the records if they are sent directly from the log file. `data` then contains a placeholder for
     /// them.
     in_file: Option<BatchSlice>,
-    /// The topic's traffic metrics, or `None` if this is the metadata log or the partition's log was not read.
+    /// The topic's traffic metrics, or `None` if no partition log was read.
     traffic: Option<Arc<TopicTraffic>>,
     /// The offset at which the client is caught up: the high watermark for a consumer, the log end offset for a
     /// follower.
@@ -322,14 +323,14 @@ async fn read_min_bytes<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: 
         && !has_more_available(targets, &result, params)
     {
         let deadline = result.throttled_until.map_or(deadline, |until| deadline.min(until));
-        let (missing, meta) = ((params.min_bytes - result.records.bytes) as u64, result.meta);
+        let (missing, derived) = ((params.min_bytes - result.records.bytes) as u64, result.derived.clone());
         // If the records read so far total less than `min_bytes`, they are dropped and reread after the wait, so that a
         // waiting fetch does not hold response memory that other fetches need.
         let has_records = result.records.bytes > 0;
         if has_records {
             result = FetchResult::empty(cx, params);
         }
-        if wait::for_new_data(cx, targets, params, meta, missing, deadline).await || has_records {
+        if wait::for_new_data(cx, targets, params, &derived, missing, deadline).await || has_records {
             result = read_pending(cx, targets, params).await;
         }
         if deadline <= Instant::now() || wait::is_interrupted(cx, params) {
@@ -370,8 +371,8 @@ async fn read_pending<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: &F
         let Some(target) = targets.get_mut(position) else { continue };
         let read = match fetch_cx.find_and_watch(position, target).await {
             Ok(partition) => {
-                if let Readable::Meta(_) = partition {
-                    result.meta = Some(position);
+                if !matches!(partition, Readable::Data(_)) {
+                    result.derived.push(position);
                 }
                 let catching_up = fetch_cx.throttleable(&partition, target);
                 let throttled =
@@ -379,7 +380,7 @@ async fn read_pending<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: &F
                 result.throttled_until = result.throttled_until.into_iter().chain(throttled).min();
                 let max_bytes = result.records.remaining().min(target.request.partition_max_bytes.max(0) as usize);
                 if throttled.is_none() && max_bytes > 0 {
-                    cx.broker.partitions.prefetch(partition.reader(), target.fetch_offset(), max_bytes).await;
+                    fetch_cx.prepare_read(&partition, target.fetch_offset(), max_bytes).await;
                 }
                 // The remaining memory is checked again, because other fetches may have used it in the meantime.
                 let (remaining, is_first) = if throttled.is_some() {
@@ -401,7 +402,7 @@ async fn read_pending<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: &F
             Err(e) => Err(e),
         };
         let read = read.unwrap_or_else(|e| error_read(target, e));
-        if read.is_up_to_date(target) && result.meta != Some(position) {
+        if read.is_up_to_date(target) && result.derived.last() != Some(&position) {
             targets.mark_up_to_date(position);
             continue;
         }
@@ -448,6 +449,18 @@ impl<'a> FetchContext<'a> {
             target.progress = None;
             // The partition may have been closed or deleted just before the fetch subscribed to its changes, so the
             // loop looks it up again.
+        }
+    }
+
+    /// Keeps a slow read from delaying the worker, by loading cold records first or by moving to a bulk thread.
+    async fn prepare_read(&self, partition: &Readable, from: Offset, max_bytes: usize) {
+        if let Some(reader) = partition.reader() {
+            self.cx.broker.partitions.prefetch(reader, from, max_bytes).await;
+        } else if let Readable::System(partition) = partition
+            && from < partition.end_offset()
+            && !self.params.is_node
+        {
+            offload_if_many(&self.cx.broker.env, partition.scan_cost()).await;
         }
     }
 
@@ -578,11 +591,11 @@ fn read_one(
             _ => None,
         };
         let clean_before = load_clean_offset();
-        let slice = || partition.reader().slice(from, limit.min(MAX_PLACEHOLDER_BYTES), readable_end);
+        let slice = || partition.reader()?.slice(from, limit.min(MAX_PLACEHOLDER_BYTES), readable_end);
         in_file = cx.broker.responses.is_zero_copy_enabled().then(slice).flatten();
         let records = match &in_file {
             Some(slice) => Ok(placeholder(slice.bytes.len)),
-            None => partition.reader().read(from, limit, is_first, readable_end),
+            None => partition.read(from, limit, is_first, readable_end),
         };
         data.records = Some(records.map_err(|e| read_error_code(cx, partition, target, params, &e))?);
         // The clean offset must describe the log from which the records were read, so the follower has to retry.
@@ -612,7 +625,8 @@ fn divergence(
     last_fetched_epoch: LeaderEpoch,
     fetch_offset: Offset,
 ) -> Result<Option<EpochEndOffset>, ErrorCode> {
-    if last_fetched_epoch < 0 {
+    // A system topic is never truncated, but this broker can be behind the one that the consumer has read from.
+    if last_fetched_epoch < 0 || matches!(partition, Readable::System(_)) {
         return Ok(None);
     }
     let (epoch, end_offset) = partition.end_offset_for_epoch(last_fetched_epoch);

@@ -16,7 +16,7 @@ use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionKey};
 use tokio::time::{Duration, timeout};
 
 use super::Services;
-use crate::partitions::{ListedOffsets, Partition};
+use crate::partitions::{ListedOffsets, Partition, Readable};
 
 /// The maximum time to wait for a confirmation. The other partitions of the request are delayed too.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -53,6 +53,22 @@ pub(super) async fn confirm_leadership(broker: &Services) -> Leadership {
     let is_standalone = broker.controller.image().quorum().next().is_none();
     let is_current = is_standalone || timeout(CONFIRMATION_TIMEOUT, catch_up).await == Ok(Some(()));
     Leadership { image: is_current.then(|| broker.controller.image()), node_id: broker.settings.node_id() }
+}
+
+/// Returns a partition of a system topic as of an image that was current when the request arrived, so that its end
+/// offset is not below any that another broker has returned. Any other partition is returned unchanged. `leadership`
+/// caches one confirmation for all partitions of the request.
+pub(super) async fn confirm_system_partition(
+    broker: &Services,
+    partition: Readable,
+    leadership: &mut Option<Leadership>,
+) -> Result<Readable, ErrorCode> {
+    let Readable::System(system) = &partition else { return Ok(partition) };
+    if leadership.is_none() {
+        *leadership = Some(confirm_leadership(broker).await);
+    }
+    let image = leadership.as_ref().and_then(|leadership| leadership.image.clone());
+    image.map(|image| Readable::System(system.at(image))).ok_or(ErrorCode::NotLeaderOrFollower)
 }
 
 /// Returns a partition's offsets if no other broker had succeeded this one as its leader when the request arrived, and

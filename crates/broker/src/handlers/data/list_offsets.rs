@@ -17,7 +17,7 @@ use chronik_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use chronik_protocol::types::{DEBUGGING_CONSUMER, LeaderEpoch, Offset, PartitionId};
 use chronik_storage::{ReadError, TimestampedOffset};
 
-use super::leadership::{Leadership, confirmed_offsets};
+use super::leadership::{Leadership, confirm_system_partition, confirmed_offsets};
 use super::{Context, READ_COMMITTED};
 use crate::handlers::prelude::*;
 use crate::log_limit::log_limited;
@@ -106,11 +106,14 @@ async fn look_up(
         .await
         .map_err(|e| topics::deleted_topic_error(e, false))?;
     partition.check_epoch(LeaderEpoch(request.current_leader_epoch))?;
+    let partition =
+        if is_debug { partition } else { confirm_system_partition(cx.broker, partition, leadership).await? };
     let ListedOffsets { offsets, is_current } = match &partition {
         Readable::Data(partition) if is_debug => ListedOffsets { offsets: partition.offsets(), is_current: true },
         Readable::Data(partition) => confirmed_offsets(cx.broker, partition, leadership).await?,
         // Every node serves its own copy of the metadata log, which must stay readable without a controller.
         Readable::Meta(meta) => ListedOffsets { offsets: meta.offsets, is_current: true },
+        Readable::System(_) => ListedOffsets { offsets: partition.offsets(), is_current: true },
     };
     // The last stable offset follows from the log and the high watermark, so it is current if the high watermark is.
     let (end, is_current) = match bound {
@@ -148,26 +151,38 @@ async fn look_up(
         LATEST | MAX_TIMESTAMP if !is_current => Err(not_available),
         LATEST => Ok(at(end, offsets.leader_epoch)),
         EARLIEST | EARLIEST_LOCAL => {
-            cx.broker.partitions.prefetch(partition.reader(), offsets.log_start, 1).await;
+            if let Some(reader) = partition.reader() {
+                cx.broker.partitions.prefetch(reader, offsets.log_start, 1).await;
+            }
             Ok(at(offsets.log_start, partition.epoch_of(offsets.log_start)))
         }
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(at(Offset::UNKNOWN, LeaderEpoch::UNKNOWN)),
         MAX_TIMESTAMP | 0.. if end == 0 => timed(Ok(None)),
         time @ (MAX_TIMESTAMP | 0..) => {
             // A search by timestamp can load the indexes of many segments and decompress batches.
-            let reader = partition.reader().clone();
             let permit = cx.broker.timestamp_searches.clone().acquire_owned().await;
             let search = move || {
                 let _permit = permit;
-                match time {
-                    MAX_TIMESTAMP => reader.max_timestamp(end),
-                    time => reader.offset_for_timestamp(time, end),
-                }
+                search_by_timestamp(&partition, time, end)
             };
             timed(blocking_on(&*cx.broker.env.tasks, Pool::LogIo, search).await.ok_or(ErrorCode::KafkaStorageError)?)
         }
         _ => Err(ErrorCode::UnsupportedVersion),
     }
+}
+
+/// Returns the first record below `end` whose timestamp is at least `time`, or the highest for [`MAX_TIMESTAMP`].
+fn search_by_timestamp(partition: &Readable, time: i64, end: Offset) -> Result<Option<TimestampedOffset>, ReadError> {
+    let reader = match partition {
+        Readable::Data(partition) => partition.reader(),
+        Readable::Meta(meta) => &meta.reader,
+        Readable::System(system) => {
+            let found = if time == MAX_TIMESTAMP { system.max_timestamp() } else { system.offset_for_timestamp(time) };
+            let leader_epoch = partition.offsets().leader_epoch;
+            return Ok(found.map(|(offset, timestamp)| TimestampedOffset { offset, timestamp, leader_epoch }));
+        }
+    };
+    if time == MAX_TIMESTAMP { reader.max_timestamp(end) } else { reader.offset_for_timestamp(time, end) }
 }
 
 /// Returns the first ListOffsets version that supports a special timestamp value.

@@ -9,6 +9,7 @@ use chronik_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpo
 use chronik_protocol::types::{LeaderEpoch, PartitionId};
 
 use super::Context;
+use super::leadership::{Leadership, confirm_system_partition};
 use crate::handlers::prelude::*;
 use crate::partitions::ReadFrom;
 use crate::topics;
@@ -22,11 +23,11 @@ define_api! {
 
 async fn handle(cx: &Context<'_>, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
     let image = cx.broker.controller.image();
-    let mut topics = Vec::with_capacity(request.topics.len());
+    let (mut topics, mut leadership) = (Vec::with_capacity(request.topics.len()), None);
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for requested in &topic.partitions {
-            let result = look_up(cx, &image, &topic.topic, requested).await.unwrap_or_else(|e| {
+            let result = look_up(cx, &image, &topic.topic, requested, &mut leadership).await.unwrap_or_else(|e| {
                 EpochEndOffset::default().with_error_code(e.code()).with_leader_epoch(-1).with_end_offset(-1)
             });
             partitions.push(result.with_partition(requested.partition));
@@ -41,6 +42,7 @@ async fn look_up(
     image: &Image,
     topic: &str,
     requested: &OffsetForLeaderPartition,
+    leadership: &mut Option<Leadership>,
 ) -> Result<EpochEndOffset, ErrorCode> {
     let found = topics::find_by_name(image, topic)?;
     let partition = cx
@@ -56,6 +58,7 @@ async fn look_up(
         .await
         .map_err(|e| topics::deleted_topic_error(e, false))?;
     partition.check_epoch(LeaderEpoch(requested.current_leader_epoch))?;
+    let partition = confirm_system_partition(cx.broker, partition, leadership).await?;
     let (epoch, end_offset) = partition.end_offset_for_epoch(LeaderEpoch(requested.leader_epoch));
     Ok(EpochEndOffset::default().with_leader_epoch(epoch.0).with_end_offset(end_offset.0))
 }

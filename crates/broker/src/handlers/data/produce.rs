@@ -237,8 +237,8 @@ async fn append_partition(
             return Err(reject(ErrorCode::InvalidTopicException, Some("__audit is read-only".into())));
         }
         Ok(ResolvedTopic::Topic(topic)) => topic,
-        Ok(ResolvedTopic::Meta) => {
-            return Err(reject(ErrorCode::InvalidTopicException, Some("__meta is read-only".into())));
+        Ok(derived @ (ResolvedTopic::Meta | ResolvedTopic::System(_))) => {
+            return Err(reject(ErrorCode::InvalidTopicException, Some(format!("{} is read-only", derived.name()))));
         }
         Err(error) => return Err(reject(*error, None)),
     };

@@ -106,9 +106,9 @@ fn described_member(image: &Image, version: i16, member: ConsumerMemberSummary) 
 /// Converts an assignment to its wire format, omitting deleted topics.
 fn assignment(image: &Image, assignment: Assignment) -> WireAssignment {
     let topics = assignment.into_iter().filter_map(|(topic_id, partitions)| {
-        let topic = image.topic_by_id(topic_id)?;
+        let topic = image.consumable_by_id(topic_id)?;
         let partitions = partitions.into_iter().map(i32::from).collect();
-        let named = TopicPartitions::default().with_topic_id(topic_id).with_topic_name(wire_name(topic.name()));
+        let named = TopicPartitions::default().with_topic_id(topic_id).with_topic_name(wire_name(topic.name));
         Some(named.with_partitions(partitions))
     });
     WireAssignment::default().with_topic_partitions(topics.collect())

@@ -38,11 +38,12 @@ async fn handle(cx: &Context<'_>, request: OffsetCommitRequest) -> OffsetCommitR
     // Only the last offset of each partition is kept, so that repeats add no work for the controller.
     let mut commits = BTreeMap::<_, BTreeMap<_, _>>::new();
     for topic in request.topics {
-        let topic_metadata = if by_topic_id { image.topic_by_id(topic.topic_id) } else { image.topic(&topic.name) };
+        let topic_metadata =
+            if by_topic_id { image.consumable_by_id(topic.topic_id) } else { image.consumable(&topic.name) };
         let check = |partition: &OffsetCommitRequestPartition| {
             match topic_metadata {
                 None if by_topic_id => return Some(ErrorCode::UnknownTopicId),
-                Some(topic_metadata) if topic_metadata.partition(PartitionId(partition.partition_index)).is_some() => {}
+                Some(topic_metadata) if topic_metadata.has_partition(PartitionId(partition.partition_index)) => {}
                 _ => return Some(ErrorCode::UnknownTopicOrPartition),
             }
             let metadata = partition.committed_metadata.as_deref().unwrap_or_default();

@@ -30,10 +30,10 @@ async fn handle(cx: &Context<'_>, request: OffsetDeleteRequest) -> OffsetDeleteR
     }
     let image = cx.broker.controller.image();
     let exists =
-        |name: &str, index: PartitionId| image.topic(name).is_some_and(|metadata| metadata.partition(index).is_some());
+        |name: &str, index: PartitionId| image.consumable(name).is_some_and(|metadata| metadata.has_partition(index));
     let mut existing = BTreeMap::new();
     for topic in &request.topics {
-        if let Some(metadata) = image.topic(&topic.name) {
+        if let Some(metadata) = image.consumable(&topic.name) {
             let indexes = topic.partitions.iter().map(|partition| PartitionId(partition.partition_index));
             let (_, partitions) = existing.entry(topic.name.to_string()).or_insert_with(|| (metadata.id, Vec::new()));
             partitions.extend(indexes.filter(|index| exists(&topic.name, *index)));

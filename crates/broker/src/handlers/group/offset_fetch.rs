@@ -121,7 +121,7 @@ fn fetch_group(
     let topics = requested.topics.map(|topics| topics.into_iter().map(to_requested));
     let topics =
         find(image, &requested.group_id, topics, require_stable).into_iter().map(|((name, topic_id), offsets)| {
-            let is_unknown = cx.version() >= FIRST_WITH_TOPIC_IDS && image.topic_by_id(topic_id).is_none();
+            let is_unknown = cx.version() >= FIRST_WITH_TOPIC_IDS && image.consumable_by_id(topic_id).is_none();
             let partitions = offsets.into_iter().map(|(index, committed, error)| {
                 let error = if is_unknown { ErrorCode::UnknownTopicId } else { error };
                 OffsetFetchResponsePartitions::default()
@@ -157,7 +157,7 @@ fn find<'a>(
         Some(requested) => requested
             .map(|(topic, indexes)| {
                 let (name, id) = &topic;
-                let metadata = if id.is_nil() { image.topic(name) } else { image.topic_by_id(*id) };
+                let metadata = if id.is_nil() { image.consumable(name) } else { image.consumable_by_id(*id) };
                 let offset_of = |index: PartitionId| match metadata {
                     Some(topic) => fetched(topic.id, index, group.and_then(|group| group.offset(topic.id, index))),
                     None => (index, None, ErrorCode::None),
@@ -174,9 +174,9 @@ fn find<'a>(
             .collect::<Vec<_>>()
             .chunk_by(|a, b| a.topic_id == b.topic_id)
             .filter_map(|topic_offsets| {
-                let topic = image.topic_by_id(topic_offsets[0].topic_id)?;
+                let topic = image.consumable_by_id(topic_offsets[0].topic_id)?;
                 Some((
-                    (wire_name(topic.name()), topic.id),
+                    (wire_name(topic.name), topic.id),
                     topic_offsets
                         .iter()
                         .map(|committed| fetched(topic.id, committed.partition, Some(*committed)))

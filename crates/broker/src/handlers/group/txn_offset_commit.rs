@@ -88,7 +88,7 @@ fn validate(
     partition: &TxnOffsetCommitRequestPartition,
     max_metadata: usize,
 ) -> Result<TopicId, ErrorCode> {
-    let topic = image.topic(name).filter(|topic| topic.partition(PartitionId(partition.partition_index)).is_some());
+    let topic = image.consumable(name).filter(|topic| topic.has_partition(PartitionId(partition.partition_index)));
     let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
     if metadata.len() > max_metadata { Err(ErrorCode::OffsetMetadataTooLarge) } else { Ok(topic.id) }

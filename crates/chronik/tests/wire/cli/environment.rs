@@ -36,7 +36,7 @@ fn initial_topics_and_cluster_id_come_from_env() {
     let broker = Broker::start_with_env(&variables).expect("broker should start");
     let cli = Cli::for_address(broker.address.to_string());
     let listed = cli.tool(0, "kafka-topics.sh", &["--list"], "");
-    assert_eq!(listed.lines(), ["__meta", "keys", "orders"]);
+    assert_eq!(listed.lines(), ["__consumer_offsets", "__meta", "__transaction_state", "keys", "orders"]);
     let orders = cli.tool(0, "kafka-topics.sh", &["--describe", "--topic", "orders"], "");
     assert!(orders.out.contains("PartitionCount: 3"), "{}", orders.out);
     let keys = cli.tool(0, "kafka-topics.sh", &["--describe", "--topic", "keys"], "");

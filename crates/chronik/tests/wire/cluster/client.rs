@@ -102,10 +102,11 @@ pub fn agreed_metadata(nodes: &Nodes) -> Metadata {
     metadata
 }
 
-/// Returns the sorted names of all topics except `__meta`.
+/// Returns the sorted names of all topics except `__meta` and the system topics.
 pub fn topic_names(metadata: &Metadata) -> Vec<&str> {
     let names = metadata.topics.iter().filter_map(|topic| topic.name.as_deref());
-    let mut names: Vec<_> = names.filter(|name| *name != "__meta").collect();
+    let mut names: Vec<_> =
+        names.filter(|name| !["__meta", "__consumer_offsets", "__transaction_state"].contains(name)).collect();
     names.sort_unstable();
     names
 }

@@ -19,4 +19,5 @@ mod rejoining;
 mod repair;
 mod replicas;
 mod secured;
+mod system_topics;
 mod worst_case;

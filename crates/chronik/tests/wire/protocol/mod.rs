@@ -15,6 +15,7 @@ mod limits;
 mod offsets;
 mod produce;
 mod quotas;
+mod system_topics;
 mod topics;
 mod transactions;
 mod trust;

@@ -30,6 +30,7 @@ impl Transactions {
             last: r.last,
             open: old.and_then(|old| old.open.clone()),
             ended: old.map(|old| old.ended.clone()).unwrap_or_default(),
+            system_offset: 0,
         };
         self.replace(&id, Some(state));
     }

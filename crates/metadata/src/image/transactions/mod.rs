@@ -13,6 +13,7 @@ pub use self::state::{
     TransactionalId,
 };
 use super::Image;
+use super::system_topics::SystemLog;
 
 /// The transactional IDs and transactions of one owner, or of all owners.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,7 +45,7 @@ enum Key {
     Pending(Arc<str>, PartitionKey, u64),
 }
 
-/// All transactional IDs. Only [`Transactions::replace`] modifies the fields, which keeps them consistent.
+/// All transactional IDs. Only [`Transactions::store`] modifies the maps, which keeps them consistent.
 #[derive(Clone, Default)]
 pub(super) struct Transactions {
     by_id: OrdMap<Arc<str>, Arc<TransactionalId>>,
@@ -54,11 +55,40 @@ pub(super) struct Transactions {
     /// The usage of each owner that has any.
     by_owner: OrdMap<Arc<str>, TransactionUsage>,
     total: TransactionUsage,
+    pub(super) system_log: SystemLog,
 }
 
 impl Transactions {
-    /// Replaces the state of an ID. `None` removes the ID.
-    fn replace(&mut self, id: &Arc<str>, new: Option<TransactionalId>) {
+    /// Replaces the state of an ID, and appends the change to `__transaction_state`. `None` removes the ID.
+    fn replace(&mut self, id: &Arc<str>, mut new: Option<TransactionalId>) {
+        let is_removal = new.is_none();
+        if let Some(new) = &mut new {
+            new.system_offset = self.system_log.append(id, 1);
+        }
+        match (self.store(id, new), is_removal) {
+            (false, false) => self.system_log.add_id(id),
+            (true, true) => {
+                self.system_log.delete_id(id);
+                self.system_log.remove_id(id);
+            }
+            _ => {}
+        }
+    }
+
+    pub fn enable_system_log(&mut self) {
+        self.system_log = SystemLog::enabled(&mut self.by_id.keys());
+    }
+
+    /// Gives the next of `offsets` to each ID in a partition of `__transaction_state`.
+    pub fn assign_system_offsets(&mut self, partition: usize, offsets: &mut dyn Iterator<Item = i64>) {
+        let states: Vec<_> = self.system_log.ids(partition).filter_map(|id| self.by_id.get(id)).cloned().collect();
+        for (state, system_offset) in states.iter().zip(offsets) {
+            self.store(&state.id, Some(TransactionalId { system_offset, ..TransactionalId::clone(state) }));
+        }
+    }
+
+    /// Replaces or removes the state of an ID and updates the indexes. Returns whether the ID existed.
+    fn store(&mut self, id: &Arc<str>, new: Option<TransactionalId>) -> bool {
         let new = new.map(Arc::new);
         let old = match &new {
             Some(new) => self.by_id.insert(id.clone(), new.clone()),
@@ -80,9 +110,10 @@ impl Transactions {
             self.charge(&new, u64::wrapping_add);
             self.by_producer.extend(new_producers.into_iter().map(|producer_id| (producer_id, new.clone())));
         }
-        if let Some(old) = old {
-            self.charge(&old, u64::wrapping_sub);
+        if let Some(old) = &old {
+            self.charge(old, u64::wrapping_sub);
         }
+        old.is_some()
     }
 
     /// Adds the usage of an ID to the totals, or subtracts it.
@@ -139,7 +170,10 @@ impl Transactions {
     pub fn memory_bytes(&self) -> usize {
         let ids =
             self.by_id.values().map(|state| 96 + size_of::<TransactionalId>() + state.id.len() + state.owner.len());
-        ids.sum::<usize>() + self.index.len() * size_of::<(Key, Arc<str>)>() + self.total.bytes as usize
+        ids.sum::<usize>()
+            + self.index.len() * size_of::<(Key, Arc<str>)>()
+            + self.total.bytes as usize
+            + self.system_log.memory_bytes()
     }
 }
 

@@ -60,6 +60,8 @@ pub struct TransactionalId {
     pub(super) open: Option<Arc<OpenTransaction>>,
     /// The ended transactions, oldest first. Each has at least one partition.
     pub(super) ended: Vec<Arc<EndedTransaction>>,
+    /// The offset of this state in `__transaction_state`.
+    pub(in crate::image) system_offset: i64,
 }
 
 /// A transaction whose outcome is not decided.

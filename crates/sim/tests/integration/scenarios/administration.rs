@@ -71,10 +71,12 @@ async fn sizes(client: &mut Client) -> Vec<(String, i64)> {
 fn clients_cannot_create_coordinator_topics() {
     simulate(&disk(), &[AUTO_CREATE], async |broker| {
         let mut client = Client::connect(&broker).await;
-        for name in ["__consumer_offsets", "__transaction_state", "__share_group_state"] {
-            assert_eq!(auto_create(&mut client, name).await, (UNKNOWN_TOPIC_OR_PARTITION, 0), "{name}");
-            assert_eq!(client.try_create(name, &[]).await, TOPIC_AUTHORIZATION_FAILED, "{name}");
+        for name in ["__consumer_offsets", "__transaction_state"] {
+            assert_eq!(auto_create(&mut client, name).await, (0, 0), "{name}");
+            assert_eq!(client.try_create(name, &[]).await, TOPIC_ALREADY_EXISTS, "{name}");
         }
+        assert_eq!(auto_create(&mut client, "__share_group_state").await, (UNKNOWN_TOPIC_OR_PARTITION, 0));
+        assert_eq!(client.try_create("__share_group_state", &[]).await, TOPIC_AUTHORIZATION_FAILED);
         assert_eq!(auto_create(&mut client, "ordinary").await.0, 0);
     });
 }

@@ -22,20 +22,20 @@ pub(super) async fn for_new_data(
     cx: &Context<'_>,
     targets: &mut Targets,
     params: &FetchParams,
-    meta: Option<u64>,
+    derived: &[u64],
     missing: u64,
     deadline: Instant,
 ) -> bool {
     // Subscribing before checking the metadata log ensures that no change is missed.
-    let mut metadata = meta.map(|_| cx.broker.controller.subscribe());
-    let mut grown = growth(cx, targets, params, meta).await;
+    let mut metadata = (!derived.is_empty()).then(|| cx.broker.controller.subscribe());
+    let mut grown = growth(cx, targets, params, derived).await;
     while grown < missing {
         tokio::select! {
             biased;
             () = poll_fn(|_| if is_interrupted(cx, params) { Poll::Ready(()) } else { Poll::Pending }) => break,
             changed = timeout_at(deadline, next_change(targets.waiter(), metadata.as_mut())) => if changed.is_err() { break },
         }
-        grown = grown.saturating_add(growth(cx, targets, params, meta).await);
+        grown = grown.saturating_add(growth(cx, targets, params, derived).await);
         if grown < missing {
             // With a steady stream of records this loop would never block, so it yields to other tasks.
             yield_now().await;
@@ -68,12 +68,12 @@ async fn next_change(waiter: &Waiter, metadata: Option<&mut watch::Receiver<Arc<
 
 /// Returns the number of bytes by which the changed partitions have grown, or `u64::MAX` if a partition has to be
 /// reread immediately, for example to report an error.
-async fn growth(cx: &Context<'_>, targets: &mut Targets, params: &FetchParams, meta: Option<u64>) -> u64 {
+async fn growth(cx: &Context<'_>, targets: &mut Targets, params: &FetchParams, derived: &[u64]) -> u64 {
     let changed = targets.collect_changes();
     cx.broker.metrics.record_partition_checks(changed.len());
     let fetch_cx = FetchContext::new(cx, targets, params);
     let mut grown: u64 = 0;
-    for position in changed.into_iter().chain(meta) {
+    for position in changed.into_iter().chain(derived.iter().copied()) {
         if let Some(target) = targets.get_mut(position) {
             grown = grown.saturating_add(fetch_cx.growth(position, target).await);
         }
@@ -95,9 +95,9 @@ impl FetchContext<'_> {
             _ if first_unstable != target.first_unstable => u64::MAX,
             (Some(_), _) if first_unstable.is_some() => 0,
             (Some(before), Readable::Data(_)) => progress.saturating_sub(before),
-            (Some(before), Readable::Meta(_)) if before == progress => 0,
+            (Some(before), Readable::Meta(_) | Readable::System(_)) if before == progress => 0,
             // The growth is unknown, so the partition must be reread: either its log was replaced since the last read,
-            // or it is the metadata log, whose growth is not measured in bytes.
+            // or it is derived from the metadata, and its growth is not measured in bytes.
             _ => u64::MAX,
         }
     }

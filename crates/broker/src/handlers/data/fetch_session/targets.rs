@@ -43,7 +43,7 @@ pub(crate) struct Target {
     pub(crate) request: FetchPartition,
     pub(crate) last_sent: LastSentOffsets,
     /// The subscription that notifies the fetch when the partition changes. `None` before the first read, and always
-    /// for the metadata log.
+    /// for the metadata log and the system topics.
     pub(crate) watch: Option<Arc<Watch>>,
     /// The partition's running total of fetchable bytes when the waiting fetch last checked it. Growth since then
     /// counts toward `min_bytes`. `None` until the first check after the fetch starts watching the partition.
