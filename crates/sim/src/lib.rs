@@ -4,7 +4,8 @@
 //! The same seed always produces the same trace, line by line. This crate is only used by tests and is never part of
 //! the released binary.
 //!
-//! - [`run`] simulates the [`plan::Plan`] of a seed: a cluster of random size with random settings, workloads and faults.
+//! - [`run`] simulates the [`plan::Plan`] of a seed: a cluster of random size with random settings, workloads and
+//!   faults.
 //! - [`standalone::simulate`] and [`script::simulate`] run a scripted test against one or several brokers.
 //! - [`cluster::Cluster`] runs the brokers and injects faults.
 //! - [`threads::on_threads`] runs a broker on real threads for concurrency tests, which are not deterministic.

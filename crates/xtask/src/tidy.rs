@@ -224,7 +224,7 @@ fn check_file(path: &Path, problems: &mut Vec<String>) -> Result<(), Failed> {
         if name == "broker" && relative != Path::new(SASL_EXCHANGE) && names_request_variant(code) {
             problems.push(format!("{}:{}: move this rule into the API's define_api!", relative.display(), number + 1));
         }
-        for call in BANNED.iter().filter(|call| code.contains(**call) && !is_tokio_time(call, &text)) {
+        for call in BANNED.iter().filter(|call| contains_call(code, call) && !is_tokio_time(call, &text)) {
             problems.push(format!(
                 "{}:{} uses {call}, which is allowed only in the env crate",
                 relative.display(),
@@ -250,6 +250,11 @@ fn check_comment_width(problems: &mut Vec<String>) -> Result<(), Failed> {
 
 fn is_overlong_comment(line: &str) -> bool {
     line.trim_start().starts_with("//") && line.chars().count() > MAX_COMMENT_WIDTH
+}
+
+/// Returns whether `code` contains `call`, other than as the end of a longer name such as `StateFile::open`.
+fn contains_call(code: &str, call: &str) -> bool {
+    code.match_indices(call).any(|(at, _)| !code[..at].ends_with(char::is_alphanumeric))
 }
 
 /// Returns true if `call` is `Instant::now` and the file imports Tokio's `Instant`, which the simulator controls.
