@@ -40,7 +40,7 @@ pub async fn remove_node(run: RunContext, node: usize) {
             if is_dispensable && run.below(if run.is_over() { 1 } else { 20 }) == 0 {
                 run.history.lock().stops_leaving_node = true;
             }
-            Client::new(&run).call(&UnregisterBrokerRequest::default().with_broker_id(id.into()), 0).await;
+            Client::new(&run).call(&UnregisterBrokerRequest::default().with_broker_id(id), 0).await;
         }
         sleep(Duration::from_millis(100 + run.below(200))).await;
     }
@@ -52,8 +52,7 @@ fn reassignment(image: &Image, topic: &Topic, leaving: BrokerId) -> Option<Reass
         let mut target: Vec<_> = partition.target_replicas().collect();
         let position = target.iter().position(|id| *id == leaving)?;
         target[position] = image.brokers().map(|broker| broker.id).find(|id| !target.contains(id))?;
-        let replicas = target.into_iter().map(Into::into).collect();
-        Some(ReassignablePartition::default().with_partition_index(index).with_replicas(Some(replicas)))
+        Some(ReassignablePartition::default().with_partition_index(index).with_replicas(Some(target)))
     });
     let (name, partitions) = (TopicName(StrBytes::from_string(topic.name().to_owned())), Vec::from_iter(partitions));
     (!partitions.is_empty()).then(|| ReassignableTopic::default().with_name(name).with_partitions(partitions))
