@@ -2,6 +2,7 @@
 
 use chronik_coordinator::transaction::{self, TransactionSettings};
 use chronik_metadata::controller::ControllerConfig;
+use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::image::{Producer, TransactionalId};
 use chronik_metadata::record::{FeatureLevel, PartitionRecord, RegisterBroker, TopicRecord, TransactionalIdRecord};
 use chronik_metadata::request::*;
@@ -24,7 +25,7 @@ pub struct Cluster {
 impl Cluster {
     pub fn new() -> Self {
         let mut records = vec![
-            Record::FeatureLevel(FeatureLevel { level: chronik_metadata::record::FEATURE_LEVEL }),
+            Record::FeatureLevel(FeatureLevel { level: LATEST_LEVEL }),
             Record::RegisterBroker(RegisterBroker { broker_id: 1, ..RegisterBroker::default() }),
             Record::Topic(TopicRecord { topic_id: TOPIC.into(), name: "t".into(), created_ms: 0 }),
         ];

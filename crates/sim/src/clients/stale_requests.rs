@@ -114,7 +114,6 @@ fn requests((incarnation, since): &Incarnation, image: &Image) -> Vec<Request> {
             lossy_partitions: partitions.clone(),
             partitions,
             above_epoch: LeaderEpoch::UNKNOWN,
-            lossy_partitions: Vec::new(),
         }));
     }
     let mut groups = image.groups().map(|(group_id, _)| group_id);
