@@ -138,7 +138,7 @@ impl Simulation<'_> {
         }
         self.run_client("L1: the final checks did not finish", "auditor", audit)?;
         if self.plan.finale == Some(Finale::AllDisksFull) {
-            // A node that has just started has not reserved space for its metadata yet.
+            // A node whose disk was full until now restores its reserve at its next disk check.
             self.run_until(self.cluster.now_ms() + 3_000)?;
             self.set_faults((0..self.plan.nodes).map(|node| Fault::FullDisk { node, free_bytes: 0 }).collect())?;
             self.run_client("L3: a topic cannot be deleted while all disks are full", "operator", topics::delete)?;

@@ -314,6 +314,7 @@ def test_high_watermark_is_checkpointed_at_its_own_interval(start_cluster):
 
 def test_topic_can_be_deleted_while_all_disks_are_completely_full(start_cluster):
     cluster = start_cluster(3, SETTINGS | {"log.dirs.min.free.bytes": 1 << 20}, disk=(Disk, 256))
+    assert all((node.data / ".reserve").exists() for node in cluster), "a node is ready before it has reserved space"
     client = RawClient(cluster)
     kept, large = (TopicHistory(client, name, cluster.nodes) for name in ("kept", "large"))
     kept.write_unique(client, 10)

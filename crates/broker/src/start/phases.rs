@@ -69,7 +69,7 @@ pub(super) struct Components {
     image: Arc<Image>,
 }
 
-/// Binds the listeners, locks the data directory and starts to accept connections.
+/// Binds the listeners, locks the data directory, reserves space in it and starts to accept connections.
 pub(super) async fn listen(
     env: Env,
     settings: Settings,
@@ -86,6 +86,8 @@ pub(super) async fn listen(
     let http = network::bind_http(&env, config).await?;
     let node_id = (BrokerId(config.node_id), config.is_node_id_set);
     let dir = Arc::new(DataDir::open(env.clone(), &config.data_dir, node_id, config.cluster_id.as_deref())?);
+    // The disk can fill up at any time after this node has joined, so the reserve cannot wait for the first disk check.
+    disk.replenish();
     let checkpoints = Arc::new(Checkpoints::open(dir.clone())?);
     let settings = Arc::new(LiveSettings::new(settings, config.clone(), env.disk.clone()));
     let network = Arc::new(Network {

@@ -284,7 +284,7 @@ fn failed_checkpoint_fsync_fails_the_data_directory() {
 fn metadata_write_is_rejected_on_full_disk_and_succeeds_later() {
     let disk = disk();
     let disk_handle = disk.clone();
-    simulate(&disk, &[("log.dirs.min.free.bytes", "0")], async move |broker| {
+    simulate(&disk, &[("log.dirs.min.free.bytes", "0"), ("log.dirs.reserved.bytes", "0")], async move |broker| {
         let mut client = Client::connect(&broker).await;
         client.create("t", &[]).await;
         let space = disk_handle.space(Path::new("/data")).unwrap();

@@ -64,15 +64,6 @@ fn leave_free(disk: &SimDisk, bytes: u64) -> u64 {
     space.total_bytes
 }
 
-/// Fills the disk as another application would, once the broker has reserved space for metadata. Returns the previous
-/// capacity.
-async fn fill(disk: &SimDisk) -> u64 {
-    while disk.placeholder_bytes(Path::new("/data/.reserve")).expect("the disk should be healthy") == 0 {
-        sleep(Duration::from_millis(100)).await;
-    }
-    leave_free(disk, 0)
-}
-
 #[test]
 fn full_disk_fails_readiness_probe_with_reason() {
     let disk = disk();
@@ -104,7 +95,7 @@ fn full_disk_fails_readiness_probe_with_reason() {
 fn enospc_on_metadata_write_is_reported_as_full_disk() {
     let disk = disk();
     let disk_handle = disk.clone();
-    simulate(&disk, &[HTTP, NO_MIN_FREE_BYTES], async move |broker| {
+    simulate(&disk, &[HTTP, NO_MIN_FREE_BYTES, ("log.dirs.reserved.bytes", "0")], async move |broker| {
         let mut client = Client::connect(&broker).await;
         client.create("t", &[]).await;
         let capacity = leave_free(&disk_handle, 10);
@@ -217,7 +208,7 @@ async fn free_space_on_full_disks(brokers: &Brokers, nodes: &[usize], restarts: 
     let mut disks = Vec::new();
     for &node in nodes {
         let disk = brokers.with_cluster(move |cluster| cluster.disk(node)).await;
-        fill(&disk).await;
+        leave_free(&disk, 0);
         disks.push(disk);
         // The record must be in the past on every broker's clock.
         brokers.with_cluster(move |cluster| cluster.machine(node).set_clock_jump(3_600_000)).await;
@@ -280,7 +271,7 @@ fn records_and_offset_commits_do_not_use_the_reserve() {
         let mut member = Member::connect(&broker, "g").await;
         client.create("t", &[]).await;
         client.produce_all("t", &numbered("before", 0..1)).await;
-        let capacity = fill(&disk_handle).await;
+        let capacity = leave_free(&disk_handle, 0);
         client.alter_config("t", "retention.ms", "-1").await;
         assert_eq!(client.produce("t", -1, "rejected").await.0, KAFKA_STORAGE_ERROR);
         assert_eq!(member.commit("t", 1, "").await, COORDINATOR_NOT_AVAILABLE);
