@@ -7,10 +7,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_coordinator::transaction::can_extend;
 use chronik_env::task::Tasks;
 use chronik_metadata::Image;
 use chronik_metadata::error::TransactionError;
-use chronik_metadata::image::TransactionalId;
 use chronik_metadata::request::{TransactionOperation, TransactionResult, Transactions};
 use chronik_quorum::{ControllerHandle, SubmitError};
 use parking_lot::Mutex;
@@ -48,7 +48,7 @@ impl TransactionClient {
     }
 
     /// Runs an operation on the active controller. It is repeated until a deadline if there is no controller, if the
-    /// entry is full, or if too many transactions of its ID await markers.
+    /// entry is full, or if it must wait for the markers of earlier transactions.
     ///
     /// # Errors
     ///
@@ -64,10 +64,14 @@ impl TransactionClient {
             let can_retry = async {
                 match &result {
                     Ok(Err(TransactionError::EntryFull)) => true,
-                    Ok(Err(TransactionError::TooManyEnded)) => {
+                    Ok(Err(TransactionError::AwaitsMarkers)) => {
+                        let partitions = match &operation {
+                            TransactionOperation::AddPartitions { partitions, .. } => &partitions[..],
+                            _ => &[],
+                        };
                         let state_allows = |image: &Arc<Image>| {
                             let state = transactional_id(&operation).and_then(|id| image.transactional_id(id));
-                            state.is_none_or(TransactionalId::can_begin)
+                            state.is_none_or(|state| can_extend(state, partitions))
                         };
                         // An unchanged image may be older than the one that the controller used.
                         let has_changed = images.changed().await.is_ok();

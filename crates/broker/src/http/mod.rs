@@ -25,7 +25,6 @@ use self::caller::Caller;
 use self::exposition::Format;
 use self::snapshot::AppendTimes;
 use crate::backpressure::{RequestMemory, ResponseMemory};
-use crate::budget::ExpiringBudget;
 use crate::directory::DataDir;
 use crate::groups::Groups;
 use crate::handlers::data::FetchSessions;
@@ -48,7 +47,6 @@ pub(crate) struct MonitoredBroker {
     pub(crate) dir: Arc<DataDir>,
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) groups: Arc<Groups>,
-    pub(crate) producer_budget: Arc<ExpiringBudget>,
     pub(crate) fetch_sessions: Arc<FetchSessions>,
     pub(crate) connections: Arc<Connections>,
     pub(crate) requests: Arc<RequestMemory>,

@@ -233,8 +233,8 @@ fn render_chronik_metrics(broker: &MonitoredBroker, snapshot: &Snapshot) -> Stri
 
 fn register_budgets(registry: &mut Registry, broker: &MonitoredBroker) {
     let (rejections, used) = (Family::<BudgetLabel, Counter>::default(), Family::<BudgetLabel, Gauge>::default());
-    broker.producer_budget.expire(broker.settings.config().producer_id_expiration_ms as u64);
-    let producers = &*broker.producer_budget.budget;
+    broker.partitions.producer_budget.expire(broker.settings.config().producer_id_expiration_ms as u64);
+    let producers = &*broker.partitions.producer_budget.budget;
     for (budget, max_used_bytes) in broker.groups.budgets().into_iter().chain([(producers, producers.max_used_bytes())])
     {
         let label = BudgetLabel { setting: budget.setting };

@@ -8,14 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use chronik_coordinator::transaction::due_markers;
 use chronik_env::task::{Pool, blocking_on};
-use chronik_metadata::request::{ReplicatedMarker, TransactionOperation};
+use chronik_metadata::request::{ReplicatedMarker, TransactionOperation, Transactions};
 use chronik_metadata::{Image, Topic};
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId, PartitionKey};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tracing::debug;
 
 use super::partition::WrittenMarkers;
@@ -27,6 +28,8 @@ const INITIAL_RETRY_BACKOFF: Duration = Duration::from_millis(2);
 const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The maximum time that a client's request waits for markers to be replicated or reported.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval at which all ended transactions are queued again, for the markers that a budget has delayed.
+const RESCAN_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_MARKERS_PER_REPORT: usize = 1_000;
 
 /// The unfinished work of the marker writer. The limits on ended transactions bound its size.
@@ -102,7 +105,7 @@ impl Partitions {
             })
         };
         let (epoch, first_offset) = state_of_producer();
-        if producer_epoch < epoch {
+        if epoch >= 0 && producer_epoch != epoch {
             return Err(ErrorCode::InvalidProducerEpoch);
         }
         let producer_ids = BTreeSet::from([producer_id]);
@@ -131,19 +134,25 @@ impl Partitions {
 
     async fn watch_ended_transactions(self: Arc<Self>) {
         let (mut images, mut seen) = (self.controller.subscribe(), Offset::UNKNOWN);
+        let mut rescan_at = Instant::now();
         loop {
             let image = images.borrow_and_update().clone();
             // A new leader epoch needs new reports, even from the same leader, and a new leader may lack markers.
-            let after = if image.partitions_version() > seen { Offset::UNKNOWN } else { seen };
-            for ended in image.ended_transactions_after(after) {
+            if image.partitions_version() > seen || Instant::now() >= rescan_at {
+                (seen, rescan_at) = (Offset::UNKNOWN, Instant::now() + RESCAN_INTERVAL);
+            }
+            for ended in image.ended_transactions_after(seen) {
                 for key in ended.partitions.iter().filter(|key| self.leads(&image, **key)) {
                     self.queue_markers(*key, Some(ended.producer.id));
                 }
             }
             seen = image.offset();
+            let has_ended = image.ended_transactions_after(Offset::UNKNOWN).next().is_some();
             drop(image);
-            if images.changed().await.is_err() {
-                return;
+            tokio::select! {
+                biased;
+                changed = images.changed() => if changed.is_err() { return },
+                () = async { sleep_until(rescan_at).await }, if has_ended => {}
             }
         }
     }
@@ -194,11 +203,12 @@ impl Partitions {
         let mut confirmed_epoch: Option<LeaderEpoch> = None;
         loop {
             self.wait_for_descriptors(Instant::now() + MARKER_TIMEOUT).await.map_err(|e| e.code())?;
-            let (partitions, producer_ids) = (self.clone(), producer_ids.clone());
+            let (partitions, mut producer_ids) = (self.clone(), producer_ids.clone());
             let write = move || -> Result<_, ErrorCode> {
                 let (image, now_ms) = (partitions.controller.image(), partitions.env.clock.latest_wall_ms());
                 let topic = image.topic_by_id(key.topic_id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
                 let partition = partitions.get_leader(topic, key.index)?;
+                producer_ids.retain(|producer_id| partitions.admits_markers(&partition, &image, *producer_id));
                 let latest_image = || partitions.controller.image();
                 let written = partition.write_markers(&latest_image, &producer_ids, confirmed_epoch, now_ms);
                 Ok((partition, written))
@@ -224,6 +234,15 @@ impl Partitions {
         }
     }
 
+    /// Returns whether a producer's markers may be written. A marker for a producer without records in the partition
+    /// creates producer state, so it waits while the owner's budget is used up. No consumer waits for such a marker.
+    fn admits_markers(&self, partition: &Partition, image: &Image, producer_id: i64) -> bool {
+        let is_new = partition.with_producers(|producers| producers.get(producer_id).is_none());
+        let mut due = due_markers(image, partition.key, producer_id, -1);
+        let state = image.transactional_id_of(producer_id).filter(|_| is_new && due.next().is_some());
+        state.is_none_or(|state| self.admit_producer(&state.owner().into(), partition.topic.as_str()).is_ok())
+    }
+
     /// Sends the queued reports, and repeats each until the controller has handled it.
     async fn report_markers(self: Arc<Self>) {
         let mut backoff = INITIAL_RETRY_BACKOFF;
@@ -233,8 +252,10 @@ impl Partitions {
                 self.markers.has_replicated.notified().await;
                 continue;
             }
-            let result = self.transactions.submit(TransactionOperation::ReportMarkers(markers.clone())).await;
-            if matches!(result, Ok(Ok(_))) {
+            // The report shares no request with other operations, which the controller rejects if its disk is full.
+            let operations = vec![TransactionOperation::ReportMarkers(markers.clone())];
+            let result = timeout(MARKER_TIMEOUT, self.controller.transactions(Transactions { operations })).await;
+            if matches!(&result, Ok(Ok(results)) if results.iter().all(Result::is_ok)) {
                 backoff = INITIAL_RETRY_BACKOFF;
                 continue;
             }

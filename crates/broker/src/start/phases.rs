@@ -18,7 +18,6 @@ use crate::api::Api;
 use crate::audit::Audit;
 use crate::audit_topic::AuditTopicWriter;
 use crate::backpressure::{RequestMemory, ResponseMemory};
-use crate::budget::ExpiringBudget;
 use crate::clock::ClusterClock;
 use crate::directory::{Checkpoints, DataDir, ReservingDisk};
 use crate::error::StartError;
@@ -190,7 +189,6 @@ impl Node {
         let reconciler =
             Reconciler::new(controller.clone(), settings.clone(), partitions.clone(), groups.clone(), fetchers);
         let advertised = Arc::new(AdvertisedEndpoints::new(env.clone(), settings.clone()));
-        let producer_budget = ExpiringBudget::new("producer.state.max.bytes.per.principal", env.clock.clone());
         let api = Arc::new(Api {
             data: data::Services {
                 env: env.clone(),
@@ -202,7 +200,6 @@ impl Node {
                 fetch_sessions: fetch_sessions.clone(),
                 throttle: ReplicationThrottle::new(ThrottleSide::Leader, settings.clone()),
                 producer_ids: ProducerIds::new(controller.clone(), BrokerId(config.node_id), broker_epoch),
-                producer_budget: producer_budget.clone(),
                 timestamp_searches: Arc::new(tokio::sync::Semaphore::new(MAX_TIMESTAMP_SEARCHES)),
                 responses: responses.clone(),
                 metrics: metrics.clone(),
@@ -248,7 +245,6 @@ impl Node {
             dir: dir.clone(),
             partitions: partitions.clone(),
             groups: groups.clone(),
-            producer_budget: producer_budget.clone(),
             fetch_sessions: fetch_sessions.clone(),
             connections: connections.clone(),
             requests: requests.clone(),

@@ -10,6 +10,17 @@ use chronik_protocol::types::{PartitionId, PartitionKey, TopicId};
 
 use super::{TransactionSettings, add, find_owned};
 
+/// Returns whether the ID's open transaction, or a new one, can get `partitions` without waiting for markers.
+///
+/// In version 1, consecutive transactions have the same epoch, so a leader with an outdated image cannot tell their
+/// batches apart. A partition can therefore be added again only after its leader has reported the previous marker.
+pub fn can_extend(state: &TransactionalId, partitions: &[(TopicId, PartitionId)]) -> bool {
+    let keys = || partitions.iter().map(|&(topic_id, index)| PartitionKey { topic_id, index });
+    let mut in_same_epoch = state.ended().filter(|ended| ended.producer == state.producer());
+    (state.open().is_some() || state.can_begin())
+        && !in_same_epoch.any(|ended| keys().any(|key| ended.awaits_marker(key)))
+}
+
 pub(super) fn add_partitions(
     entry: &mut Entry<'_>,
     settings: &TransactionSettings,
@@ -31,6 +42,9 @@ pub(super) fn add_partitions(
     }
     added.sort_unstable();
     added.dedup();
+    if !can_extend(state, partitions) {
+        return Err(TransactionError::AwaitsMarkers);
+    }
     check_growth(entry, settings, state, added.len() as u64 * TRANSACTION_PARTITION_BYTES)?;
     let record = extension(entry, state, &added, None);
     add(entry, vec![record]).map(|()| producer)
@@ -81,8 +95,8 @@ fn check_growth(
     state: &TransactionalId,
     bytes: u64,
 ) -> Result<(), TransactionError> {
-    if state.open().is_none() && !state.can_begin() {
-        return Err(TransactionError::TooManyEnded);
+    if !can_extend(state, &[]) {
+        return Err(TransactionError::AwaitsMarkers);
     }
     let max_bytes = settings.max_transaction_bytes.min(entry.max_bytes() as u64 / 2);
     if state.open().map_or(0, OpenTransaction::bytes) + bytes > max_bytes {

@@ -16,6 +16,7 @@ use chronik_metadata::image::{Producer, TransactionalId};
 use chronik_metadata::request::{TransactionOperation, TransactionResult, Transactions};
 use chronik_metadata::{Controller, Decision, Image, Record, Response};
 
+pub use self::extend::can_extend;
 pub use self::markers::{Marker, Resolution, due_markers, is_after, resolve_unexplained, verify};
 pub use self::timers::{next_timer_ms, tick};
 

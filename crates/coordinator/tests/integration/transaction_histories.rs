@@ -106,6 +106,11 @@ impl Model {
         let leader = &mut self.leaders[index as usize];
         if leader.image.is_in_transaction(producer, key(index)) {
             let sequence = leader.image.transactional_id_of(producer.id).expect("the producer is known").sequence();
+            // Once the client has added the partition to a transaction, its batches belong to that transaction.
+            let current = self.cluster.image();
+            let added =
+                current.transactional_id_of(producer.id).filter(|_| current.is_in_transaction(producer, key(index)));
+            assert!(added.is_none_or(|state| state.sequence() == sequence), "a batch joined an earlier transaction");
             let earlier = leader.open.insert(producer.id, (producer, sequence));
             assert!(earlier.is_none_or(|earlier| earlier == (producer, sequence)), "two transactions were merged");
         }

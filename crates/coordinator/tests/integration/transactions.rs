@@ -292,14 +292,25 @@ fn limits_evict_the_oldest_finished_id_of_the_same_owner_first() {
 }
 
 #[test]
-fn sizes_and_ended_transactions_are_bounded() {
+fn version_1_adds_a_partition_again_only_after_its_marker_is_reported() {
     let (mut cluster, producer) = open_at(0);
+    cluster.ok(end("x", producer, true, V1));
+    assert_eq!(cluster.run(add("x", producer, 0)), Err(AwaitsMarkers));
+    cluster.ok(add("x", producer, 1));
+    assert_eq!(cluster.run(add("x", producer, 0)), Err(AwaitsMarkers));
+    cluster.report_all();
+    cluster.ok(add("x", producer, 0));
+}
+
+#[test]
+fn sizes_and_ended_transactions_are_bounded() {
+    let (mut cluster, mut producer) = open_at(0);
     assert!(matches!(cluster.run(add("x", producer, PARTITIONS)), Err(UnknownPartition(..))));
     for _ in 0..MAX_ENDED_TRANSACTIONS {
         cluster.ok(add("x", producer, 0));
-        cluster.ok(end("x", producer, true, V1));
+        producer = cluster.ok(end("x", producer, true, V2));
     }
-    assert_eq!(cluster.run(add("x", producer, 1)), Err(TooManyEnded));
+    assert_eq!(cluster.run(add("x", producer, 1)), Err(AwaitsMarkers));
     cluster.report_all();
     cluster.ok(add("x", producer, 0));
     cluster.settings.max_bytes_per_owner = 32;

@@ -33,10 +33,9 @@ pub enum TransactionError {
     /// This partition does not exist.
     #[error("partition {1} of topic ID {0} does not exist")]
     UnknownPartition(TopicId, PartitionId),
-    /// Too many transactions of the ID await markers. The operation can be repeated once
-    /// [`TransactionalId::can_begin`](crate::image::TransactionalId::can_begin) is true.
-    #[error("too many earlier transactions of this transactional ID are waiting for their markers")]
-    TooManyEnded,
+    /// The operation can be repeated once the markers of the ID's earlier transactions are replicated.
+    #[error("earlier transactions of this transactional ID are waiting for their markers")]
+    AwaitsMarkers,
     /// Earlier operations have filled the entry. The operation can be repeated immediately in another request.
     #[error("the batch of transaction operations is too large for one metadata log entry")]
     EntryFull,
@@ -66,7 +65,7 @@ impl TransactionError {
             TransactionError::InvalidState => ErrorCode::InvalidTxnState,
             TransactionError::NotInTransaction => ErrorCode::TransactionAbortable,
             TransactionError::UnknownPartition(..) => ErrorCode::UnknownTopicOrPartition,
-            TransactionError::TooManyEnded | TransactionError::EntryFull => ErrorCode::ConcurrentTransactions,
+            TransactionError::AwaitsMarkers | TransactionError::EntryFull => ErrorCode::ConcurrentTransactions,
             TransactionError::TooManyIds(_) | TransactionError::TooLarge(_) | TransactionError::OwnerOverLimit(_) => {
                 ErrorCode::PolicyViolation
             }

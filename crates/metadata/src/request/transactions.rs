@@ -14,6 +14,13 @@ pub struct Transactions {
     pub operations: Vec<TransactionOperation>,
 }
 
+impl Transactions {
+    /// Returns whether every operation reports markers. Such a batch only makes the image smaller.
+    pub fn has_only_reports(&self) -> bool {
+        self.operations.iter().all(|operation| matches!(operation, TransactionOperation::ReportMarkers(_)))
+    }
+}
+
 /// The result of one operation: the producer that may use the transactional ID afterward, or [`Producer::NONE`] for
 /// [`TransactionOperation::ReportMarkers`].
 pub type TransactionResult = Result<Producer, TransactionError>;

@@ -137,7 +137,9 @@ impl ActiveController {
         if let Err(error) = self.controller.pending_image().check_feature_level(request) {
             return Err(reject(error));
         }
-        let is_group_change = Lane::of(request) == Lane::Groups;
+        // Records cannot be deleted above a marker that is not reported, so a full disk must not prevent reports.
+        let is_report = matches!(request, Request::Transactions(batch) if batch.has_only_reports());
+        let is_group_change = Lane::of(request) == Lane::Groups && !is_report;
         // Offset commits would use up the disk space that is reserved for deletions (decision 0048).
         if is_group_change && (self.env.disk.is_using_reserve() || self.controller.needs_full_disk()) {
             let reason = "the remaining disk space is reserved for deleting topics and records".to_owned();

@@ -22,7 +22,6 @@ use tokio::time::{Duration, Instant, timeout_at};
 use self::transaction::{PreparedTransaction, transactional_producer};
 use super::leadership::confirm_leadership;
 use super::{Context, current_leader};
-use crate::budget::OverBudget;
 use crate::handlers::prelude::*;
 use crate::handlers::text;
 use crate::partitions::{Partitions, ProduceError, ProducerChecks, produce_rules};
@@ -213,14 +212,6 @@ fn find_topic<'a>(
     }
 }
 
-/// Charges the state of one more producer ID on a partition of `topic` to the client's budget.
-fn admit_producer(cx: &Context<'_>, topic: &str) -> Result<(), OverBudget> {
-    const PRODUCER_STATE_BYTES: u64 = 256;
-    let config = cx.broker.settings.config();
-    let (limit_bytes, lifetime_ms) = (config.producer_budget_bytes, config.producer_id_expiration_ms as u64);
-    cx.broker.producer_budget.charge(&cx.owner(), topic, PRODUCER_STATE_BYTES, limit_bytes, lifetime_ms)
-}
-
 async fn append_partition(
     cx: &Context<'_>,
     found: &Result<ResolvedTopic<'_>, ErrorCode>,
@@ -261,7 +252,7 @@ async fn append_partition(
     let count = batch.header.records_count;
     let is_replicated = topic.partition(index).is_some_and(|state| state.replicas().len() > 1);
     let epoch = partition.offsets().leader_epoch;
-    let admit = || admit_producer(cx, topic.name());
+    let admit = || cx.broker.partitions.admit_producer(&cx.owner(), topic.name());
     let transaction = params.transaction.as_ref().map(|prepared| &prepared.transaction);
     let checks = ProducerChecks { admit: &admit, transaction };
     let appended = cx

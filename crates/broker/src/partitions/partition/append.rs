@@ -162,7 +162,7 @@ impl Partition {
         let mut is_version_2 = false;
         if batch.header.is_transactional() {
             // As in Kafka, a retry is recognized as a duplicate only if it passes the verification.
-            self.prepare_transactional_append(&mut state, &batch.header, checks.transaction, now_ms)?;
+            self.prepare_transactional_append(&mut state, &batch.header, &checks, now_ms)?;
             is_version_2 = checks.transaction.is_some_and(|transaction| transaction.is_version_2);
         }
         let sequence = match is_version_2 {

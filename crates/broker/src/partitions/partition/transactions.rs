@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use tracing::{error, warn};
 
 use super::delayed_produces::AckResult;
-use super::{Partition, ProduceError, State};
+use super::{Partition, ProduceError, ProducerChecks, State};
 
 /// The size in bytes of the record in a marker.
 const MARKER_RECORD_BYTES: usize = 17;
@@ -76,14 +76,20 @@ impl Partition {
         &self,
         state: &mut State,
         header: &BatchHeader,
-        transaction: Option<&Transaction>,
+        checks: &ProducerChecks<'_>,
         now_ms: i64,
     ) -> Result<(), ProduceError> {
-        let transaction = transaction.ok_or(ProduceError::NoTransactionalId)?;
+        let transaction = checks.transaction.ok_or(ProduceError::NoTransactionalId)?;
         let image = (transaction.latest_image)();
         self.check_leads_transactions(state, &image)?;
         let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
         verify(&image, &transaction.transactional_id, producer, self.key).map_err(ProduceError::Transaction)?;
+        // A marker creates the producer's state, after which the batch is not charged for it.
+        if state.log.producers().get(producer.id).is_none()
+            && due_markers(&image, self.key, producer.id, -1).next().is_some()
+        {
+            (checks.admit)().map_err(ProduceError::TooManyProducers)?;
+        }
         self.write_markers_of(state, &image, producer.id, false, now_ms)
     }
 

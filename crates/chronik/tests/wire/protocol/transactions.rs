@@ -158,7 +158,11 @@ impl Producer {
 
 /// Runs `test` on a new broker that has the topic [`NAME`].
 fn with_broker(test: impl FnOnce(&mut Broker)) {
-    let mut broker = client::broker();
+    with_broker_and(&[], test);
+}
+
+fn with_broker_and(settings: &[&str], test: impl FnOnce(&mut Broker)) {
+    let mut broker = Broker::start_with(settings).expect("broker should start");
     if !broker.is_apache_kafka() {
         client::topic(&broker, NAME);
         test(&mut broker);
@@ -323,6 +327,28 @@ fn administrator_can_list_describe_and_abort_a_transaction() {
         }
         assert_eq!(producer.aborted_below(2), [0]);
         assert_ne!(producer.end(true), OK);
+    });
+}
+
+#[test]
+fn marker_without_records_waits_for_the_producer_budget() {
+    with_broker_and(&["producer.state.max.bytes.per.principal=256"], |broker| {
+        let mut first = Producer::new(broker, false);
+        assert_eq!((first.add_partition(), first.end(true)), (OK, OK));
+        first.aborted_below(1);
+        let response = first.call(5, init(600_000).with_transactional_id(Some(id("second"))));
+        let identity = (response.producer_id, response.producer_epoch);
+        first.call(
+            3,
+            add_partition(3, "second", identity)
+                .with_v3_and_below_topics(add_partition(3, NAME, identity).v3_and_below_topics),
+        );
+        assert_eq!(error(first.call(3, end_txn("second", identity, true)).error_code), OK);
+        // The leader handles ended transactions in order, so it has skipped the second producer's marker by now.
+        first.send();
+        assert_eq!(first.end(true), OK);
+        first.aborted_below(3);
+        assert_eq!(first.call(0, describe("second")).transaction_states[0].transaction_state.as_str(), "PrepareCommit");
     });
 }
 

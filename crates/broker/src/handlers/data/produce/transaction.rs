@@ -9,7 +9,6 @@ use chronik_coordinator::transaction::verify;
 use chronik_metadata::Image;
 use chronik_metadata::controller::AUDIT_TOPIC_ID;
 use chronik_metadata::error::TransactionError;
-use chronik_metadata::features::TRANSACTION_VERSION;
 use chronik_metadata::image::Producer;
 use chronik_metadata::request::TransactionOperation;
 use chronik_protocol::batch::BatchHeader;
@@ -24,7 +23,7 @@ use crate::topics::ResolvedTopic;
 
 /// The first version that can return `TRANSACTION_ABORTABLE`.
 const FIRST_WITH_TRANSACTION_ABORTABLE: i16 = 11;
-/// The first version with which the leader adds partitions to the transaction if `transaction.version` is 2.
+/// The first version with which the leader adds partitions to the transaction.
 const FIRST_WITH_IMPLICIT_ADD: i16 = 12;
 
 /// The transaction of a Produce request.
@@ -70,7 +69,7 @@ pub(super) fn transactional_producer(data: &PartitionProduceData) -> Option<Prod
 pub(super) async fn prepare(cx: &Context<'_>, image: &Image, request: &ProduceRequest) -> Option<PreparedTransaction> {
     let transactional_id = request.transactional_id.as_ref()?;
     let transactional_id: &str = transactional_id;
-    let is_version_2 = cx.version() >= FIRST_WITH_IMPLICIT_ADD && image.finalized_level(TRANSACTION_VERSION) >= 2;
+    let is_version_2 = cx.version() >= FIRST_WITH_IMPLICIT_ADD;
     let mut failure = None;
     if let Some((producer, keys)) = unverified_partitions(cx, image, request, transactional_id) {
         let client = &cx.broker.partitions.transactions;
