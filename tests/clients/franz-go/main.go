@@ -6,11 +6,15 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"time"
 )
 
 var retainForever = map[string]string{"retention.ms": "-1"}
+
+// recentVersion matches a version guess whose lower bound is 3.9 or later.
+var recentVersion = regexp.MustCompile(`^(at least |between )?v(3\.9|[4-9]\.)`)
 
 type suite struct {
 	*client
@@ -80,6 +84,7 @@ func main() {
 }
 
 func (s *suite) run() {
+	s.check("version guess", s.versionGuess)
 	s.check("create topics", s.create)
 	for codec, name := range codecs {
 		if !s.check("produce "+name, func() error { return s.produceCodec(codec) }) {
@@ -142,6 +147,25 @@ func (s *suite) untilListed(topic string, count int) error {
 		listed, err := s.topics()
 		return listed[topic] == count, err
 	})
+}
+
+// versionGuess checks the Kafka version that franz-go derives from each broker's API versions.
+func (s *suite) versionGuess() error {
+	ctx, cancel := withTimeout()
+	defer cancel()
+	brokers, err := s.admin.ApiVersions(ctx)
+	if err != nil || len(brokers) == 0 {
+		return fmt.Errorf("no broker is listed: %v", err)
+	}
+	for id, versions := range brokers {
+		if versions.Err != nil {
+			return versions.Err
+		}
+		if guess := versions.VersionGuess(); !recentVersion.MatchString(guess) {
+			return fmt.Errorf("broker %d: got %q, expected v3.9 or later", id, guess)
+		}
+	}
+	return nil
 }
 
 func (s *suite) create() error {
