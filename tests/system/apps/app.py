@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
 from system.harness.cluster import FAST_RECONNECT, Cluster
 from system.harness.process import JAVA_TIMEOUT_S, Program, T, java_command, wait_until, write_properties
@@ -26,11 +26,13 @@ class App(contextlib.ExitStack):
 
     stop_modes: tuple[str, ...] = ("kill", "stop")
     """The `Node` methods with which nodes are shut down while the application runs."""
+    jars = "apps"
+    """The directory in `tests` whose `pom.xml` lists the application's jars."""
 
     def __init__(self, cluster: Cluster, programs: Programs, work: Path):
         super().__init__()
         self.cluster, self.programs, self.work = cluster, programs, work
-        self.java = java_command(programs.jars("apps"))
+        self.java = java_command(programs.jars(self.jars))
         self.running: list[Program] = []
 
     def set_up(self) -> None:
@@ -74,18 +76,41 @@ class App(contextlib.ExitStack):
 
     def consumer_of(self, topic: str, partitions: int) -> Consumer:
         """Returns a `read_committed` consumer that reads a topic from offset 0."""
-        config = self.cluster.librdkafka_config() | FAST_RECONNECT | {"group.id": "none", "enable.auto.commit": False}
-        consumer = self.enter_context(contextlib.closing(Consumer(config)))
+        config = {"group.id": "none", "enable.auto.commit": False, "enable.partition.eof": True}
+        consumer = Consumer(self.cluster.librdkafka_config() | FAST_RECONNECT | config)
+        self.callback(consumer.close)
         consumer.assign([TopicPartition(topic, partition, 0) for partition in range(partitions)])
         return consumer
+
+    def read_all(self, topic: str, partitions: int) -> list[list[tuple[str, str]]]:
+        """Returns the (key, value) of the committed records below the last stable offset, for each partition."""
+        consumer, unfinished = self.consumer_of(topic, partitions), set(range(partitions))
+        records: list[list[tuple[str, str]]] = [[] for _ in range(partitions)]
+
+        def has_read_all() -> bool:
+            for record in consumer.consume(10_000, timeout=0.5):
+                error, partition = record.error(), record.partition()
+                if error is None and partition is not None:
+                    records[partition].append(decode(record))
+                elif error and error.code() == KafkaError._PARTITION_EOF:
+                    unfinished.discard(partition)
+            return not unfinished
+
+        self.wait_until(f"all partitions of {topic} are read", has_read_all)
+        consumer.unassign()
+        return records
 
 
 def poll(consumer) -> Iterator[tuple[str, str]]:
     """Yields the (key, value) of up to 10,000 new records, so it returns even if records keep arriving."""
     for record in consumer.consume(10_000, timeout=0.5):
-        # Transient errors, such as the loss of a leader, are skipped.
+        # Transient errors, such as the loss of a leader, and the ends of partitions are skipped.
         if record.error() is None:
-            yield record.key().decode(), record.value().decode()
+            yield decode(record)
+
+
+def decode(record) -> tuple[str, str]:
+    return (record.key() or b"").decode(), record.value().decode()
 
 
 class Orders(Worker):

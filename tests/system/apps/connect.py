@@ -7,7 +7,7 @@ from collections import Counter
 from pathlib import Path
 from typing import Any
 
-from system.apps.app import RECORDS_PER_S, REPLICAS, App
+from system.apps.app import RECORDS_PER_S, REPLICAS, App, poll
 from system.harness.cluster import http_request
 from system.harness.process import LineReader
 from system.harness.workers import Load, Worker
@@ -16,10 +16,14 @@ PARTITIONS = 3
 
 
 class Connect(App):
+    connectors: tuple[str, ...] = ("Source", "Sink")
+    worker_settings: dict[str, object] = {}
+    source_config: dict[str, str] = {}
+
     def set_up(self) -> None:
         self.cluster.create_topic("lines", PARTITIONS)
         self.address, converter = self.cluster.new_address(), "org.apache.kafka.connect.storage.StringConverter"
-        settings = {
+        settings = self.worker_settings | {
             "group.id": "connect",
             "listeners": f"http://{self.address}",
             "key.converter": converter,
@@ -33,15 +37,16 @@ class Connect(App):
             settings[f"{topic}.storage.topic"] = f"connect-{topic}"
             settings[f"{topic}.storage.replication.factor"] = REPLICAS
         file = self.properties("connect", settings)
-        self.start_java("connect", "org.apache.kafka.connect.cli.ConnectDistributed", file)
+        self.worker = self.start_java("connect", "org.apache.kafka.connect.cli.ConnectDistributed", file)
         self.wait_until("the Connect worker responds", lambda: self.rest_call("GET", "/connectors") is not None)
         self.source = LineWriter(Load(self.cluster), self.work / "lines-in")
         self.sink = LineReader(self.work / "lines-out")
         self.enter_context(self.source.load)
         self.line_counts, self.contiguous = Counter[str](), 0
         """How many times each line has arrived, and the number of lines that have arrived without a gap."""
-        self.create_connector("Source", topic="lines", file=f"{self.source.path}")
-        self.create_connector("Sink", topics="lines", file=f"{self.sink.path}")
+        self.create_connector("Source", topic="lines", file=f"{self.source.path}", **self.source_config)
+        if "Sink" in self.connectors:
+            self.create_connector("Sink", topics="lines", file=f"{self.sink.path}")
         self.wait_until("all connectors are running", self.all_running)
 
     def create_connector(self, name: str, **config: str) -> None:
@@ -66,13 +71,16 @@ class Connect(App):
         return {name: [part["state"] for part in entries] for name, entries in parts.items()}
 
     def all_running(self) -> bool:
-        return self.states() == {name: ["RUNNING", "RUNNING"] for name in ("Source", "Sink")}
+        return self.states() == {name: ["RUNNING", "RUNNING"] for name in self.connectors}
 
     def sent(self) -> dict:
         return {"lines": self.source.written}
 
+    def new_lines(self) -> list[str]:
+        return self.sink.lines()
+
     def received(self) -> dict:
-        self.line_counts.update(self.sink.lines())
+        self.line_counts.update(self.new_lines())
         while f"line {self.contiguous}" in self.line_counts:
             self.contiguous += 1
         return {"lines": self.contiguous}
@@ -80,10 +88,35 @@ class Connect(App):
     def verify(self) -> str:
         self.source.stop()
         self.source.load.assert_healthy()
-        self.wait_until("every line has reached the sink file", lambda: self.received() == self.sent())
-        assert len(self.line_counts) == self.contiguous, "the sink file has lines that were never written"
+        self.wait_until("every line has reached the output", lambda: self.received() == self.sent())
+        assert len(self.line_counts) == self.contiguous, "the output has lines that were never written"
         assert self.all_running(), f"some connectors or tasks are not running: {self.states()}"
         return f"{self.contiguous} lines, {self.line_counts.total() - self.contiguous} duplicates"
+
+
+class ExactlyOnceConnect(Connect):
+    """A source connector with exactly-once support (KIP-618). The output is its topic, because a sink can duplicate."""
+
+    connectors = ("Source",)
+    worker_settings = {"exactly.once.source.support": "enabled", "scheduled.rebalance.max.delay.ms": 0}
+    source_config = {"exactly.once.support": "required"}
+
+    def set_up(self) -> None:
+        super().set_up()
+        self.consumer = self.consumer_of("lines", PARTITIONS)
+
+    def new_lines(self) -> list[str]:
+        return [line for _, line in poll(self.consumer)]
+
+    def verify(self) -> str:
+        # The new worker must fence the old task, and continue from the source offset of its last transaction.
+        self.worker.kill()
+        self.worker.spawn()
+        self.wait_for_progress()
+        summary = super().verify()
+        count = sum(map(len, self.read_all("lines", PARTITIONS)))
+        assert count == self.source.written, "some lines are in the topic more than once"
+        return summary
 
 
 class LineWriter(Worker):

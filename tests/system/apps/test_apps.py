@@ -1,4 +1,4 @@
-"""Runs Apache Kafka's own applications against three nodes that are restarted one at a time."""
+"""Runs Apache Kafka's own applications and Flink against three nodes that are restarted one at a time."""
 
 import contextlib
 import time
@@ -7,8 +7,9 @@ import pytest
 from confluent_kafka import KafkaException
 
 from system.apps.app import REPLICAS, App
-from system.apps.connect import Connect
+from system.apps.connect import Connect, ExactlyOnceConnect
 from system.apps.copier import Copier
+from system.apps.flink import Flink
 from system.apps.franz_go import GroupTest
 from system.apps.mirror import Mirror
 from system.apps.streams import ExactlyOnceStreams, Streams
@@ -23,6 +24,8 @@ APPS = {
     "streams-exactly-once": ExactlyOnceStreams,
     "copier": Copier,
     "connect": Connect,
+    "connect-exactly-once": ExactlyOnceConnect,
+    "flink": Flink,
     "franz-go": GroupTest,
     "mirror-maker": Mirror,
 }

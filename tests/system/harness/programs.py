@@ -113,16 +113,16 @@ class Programs:
         raise ValueError(f"unknown client {name}: expected one of {', '.join(CLIENTS)}")
 
     def jars(self, name: str) -> Path:
-        """Returns the directory that contains the jars of "kafka-tools", "java" or "apps"."""
+        """Returns the directory that contains the jars of "kafka-tools", "java", "apps" or "apps/flink"."""
         require("java")
-        pom = (TESTS if name == "apps" else SOURCES) / name / "pom.xml"
+        pom = (TESTS if name.startswith("apps") else SOURCES) / name / "pom.xml"
 
         def download(out: Path) -> None:
             require("mvn")
             goal = ["dependency:copy-dependencies", "-DincludeScope=runtime", f"-DoutputDirectory={out}"]
             build_step(out, "mvn", "--batch-mode", "--quiet", *goal, "--file", pom)
 
-        return self._build(f"{name}-jars", [pom], download)
+        return self._build(f"{Path(name).name}-jars", [pom], download)
 
     def go(self) -> list[str]:
         """Returns the `go` command, after installing Go if the machine's is missing or too old."""
