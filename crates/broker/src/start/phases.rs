@@ -18,7 +18,6 @@ use crate::api::Api;
 use crate::audit::Audit;
 use crate::audit_topic::AuditTopicWriter;
 use crate::backpressure::{RequestMemory, ResponseMemory};
-use crate::budget::ExpiringBudget;
 use crate::clock::ClusterClock;
 use crate::directory::{Checkpoints, DataDir, ReservingDisk};
 use crate::error::StartError;
@@ -69,7 +68,7 @@ pub(super) struct Components {
     image: Arc<Image>,
 }
 
-/// Binds the listeners, locks the data directory and starts to accept connections.
+/// Binds the listeners, locks the data directory, reserves space in it and starts to accept connections.
 pub(super) async fn listen(
     env: Env,
     settings: Settings,
@@ -86,6 +85,8 @@ pub(super) async fn listen(
     let http = network::bind_http(&env, config).await?;
     let node_id = (BrokerId(config.node_id), config.is_node_id_set);
     let dir = Arc::new(DataDir::open(env.clone(), &config.data_dir, node_id, config.cluster_id.as_deref())?);
+    // The disk can fill up at any time after this node has joined, so the reserve cannot wait for the first disk check.
+    disk.replenish();
     let checkpoints = Arc::new(Checkpoints::open(dir.clone())?);
     let settings = Arc::new(LiveSettings::new(settings, config.clone(), env.disk.clone()));
     let network = Arc::new(Network {
@@ -188,7 +189,6 @@ impl Node {
         let reconciler =
             Reconciler::new(controller.clone(), settings.clone(), partitions.clone(), groups.clone(), fetchers);
         let advertised = Arc::new(AdvertisedEndpoints::new(env.clone(), settings.clone()));
-        let producer_budget = ExpiringBudget::new("producer.state.max.bytes.per.principal", env.clock.clone());
         let api = Arc::new(Api {
             data: data::Services {
                 env: env.clone(),
@@ -200,7 +200,6 @@ impl Node {
                 fetch_sessions: fetch_sessions.clone(),
                 throttle: ReplicationThrottle::new(ThrottleSide::Leader, settings.clone()),
                 producer_ids: ProducerIds::new(controller.clone(), BrokerId(config.node_id), broker_epoch),
-                producer_budget: producer_budget.clone(),
                 timestamp_searches: Arc::new(tokio::sync::Semaphore::new(MAX_TIMESTAMP_SEARCHES)),
                 responses: responses.clone(),
                 metrics: metrics.clone(),
@@ -246,7 +245,6 @@ impl Node {
             dir: dir.clone(),
             partitions: partitions.clone(),
             groups: groups.clone(),
-            producer_budget: producer_budget.clone(),
             fetch_sessions: fetch_sessions.clone(),
             connections: connections.clone(),
             requests: requests.clone(),
