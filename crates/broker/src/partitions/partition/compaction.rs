@@ -209,7 +209,7 @@ impl Partition {
         reason: &str,
     ) -> Result<(), String> {
         let (at, log_end) = (leader_log_start.max(state.log.log_start_offset()), state.log.log_end_offset());
-        self.truncate(state, at, |log| log.truncate_fully_and_start_at(at, now_ms))?;
+        self.reset_log(state, at, now_ms)?;
         warn!(topic = %self.topic, partition = %self.key.index, %log_end,
             "discarded this replica's records and replicating them again, because {reason}");
         Ok(())

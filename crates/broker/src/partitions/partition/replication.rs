@@ -189,7 +189,7 @@ impl Partition {
             FollowerAction::Reset { at, lost } => {
                 // A log that restarted at a higher offset would lack records that have not been deleted.
                 let at = at.min(self.committed_start().max(leader_start));
-                let truncated = self.truncate(&mut state, at, |log| log.truncate_fully_and_start_at(at, now_ms));
+                let truncated = self.reset_log(&mut state, at, now_ms);
                 truncated.map(|()| self.report_truncation(at.max(local_log.start)..local_log.end, lost))
             }
             FollowerAction::Ignore => return NextFetch::ResetSession,
@@ -252,7 +252,7 @@ impl Partition {
             ));
         }
         if let Some(at) = start_at {
-            self.truncate(state, at, |log| log.truncate_fully_and_start_at(at, now_ms))?;
+            self.reset_log(state, at, now_ms)?;
         }
         if !response.records.is_empty() {
             self.mark_unclean(state).map_err(|e| e.to_string())?;
@@ -314,6 +314,14 @@ impl Partition {
             self.truncate(state, last, |log| log.truncate_to(last))?;
         }
         Ok(())
+    }
+
+    /// Deletes all records of a follower's log, and restarts it at offset `at`.
+    pub(super) fn reset_log(&self, state: &mut MutexGuard<'_, State>, at: Offset, now_ms: i64) -> Result<(), String> {
+        self.truncate(state, at, |log| {
+            self.announce_deletion(at);
+            log.truncate_fully_and_start_at(at, now_ms)
+        })
     }
 
     /// Runs `change`, which truncates or resets a follower's log so that it ends at `end`, and updates the checkpoints

@@ -26,7 +26,7 @@ impl Partition {
             // This follower's log ends before the new log start offset, so the log is reset to be empty at that offset.
             // Otherwise, if this replica became the leader, it would append new records at offsets that count as
             // deleted.
-            let reset = self.truncate(&mut state, offset, |log| log.truncate_fully_and_start_at(offset, now_ms));
+            let reset = self.reset_log(&mut state, offset, now_ms);
             if let Err(reason) = reset {
                 warn!(topic = %self.topic, partition = %self.key.index, "cannot reset the follower's log to the new log start offset: {reason}");
             }
@@ -118,8 +118,11 @@ impl Partition {
             || applies_limits && state.log.is_retention_due(now_ms, end).map_err(|e| e.to_string())?
         {
             self.mark_unclean(state).map_err(|e| e.to_string())?;
-            if applies_limits && state.has_other_replicas {
-                self.announce_deletion(state.log.start_after_retention(now_ms, end).map_err(|e| e.to_string())?);
+            if state.has_other_replicas {
+                self.announce_deletion(match applies_limits {
+                    true => state.log.start_after_retention(now_ms, end).map_err(|e| e.to_string())?,
+                    false => state.log.log_start_offset(),
+                });
             }
         }
         if state.log.has_unreliable_transactions() {
@@ -132,9 +135,13 @@ impl Partition {
         deleted.map_err(|e| e.to_string())
     }
 
-    /// Checkpoints a log start offset above the committed one before segments are deleted up to it. After a crash, they
-    /// would otherwise count as lost.
-    fn announce_deletion(&self, log_start: Offset) {
+    /// Checkpoints `log_start` if it is above the committed log start offset, as it can be on a full disk or during an
+    /// upgrade. Call this before segments are deleted up to it, because after a crash they would otherwise count as
+    /// lost.
+    pub(super) fn announce_deletion(&self, log_start: Offset) {
+        if log_start <= self.committed_start() {
+            return;
+        }
         let (topic, index) = (self.topic.as_str(), self.key.index);
         self.checkpoints.set_offsets(topic, index, self.checkpoints.get(topic, index).recovery_point, log_start);
         // The deletion proceeds after an error, because it may free the space that the write needs.

@@ -32,6 +32,7 @@ use crate::partitions::purgatory::Waiter;
 
 mod compacted_segments;
 mod transactions;
+mod upgrades;
 
 const DIR: &str = "/data";
 
