@@ -76,7 +76,7 @@ impl Partitions {
 
     /// Returns the partitions whose ELR this broker must ask to leave, because it may have lost unflushed records and
     /// elections do not compare logs yet.
-    fn elrs_to_leave(&self, image: &Image) -> Vec<PartitionKey> {
+    pub(super) fn elrs_to_leave(&self, image: &Image) -> Vec<PartitionKey> {
         if image.supports(Feature::LogReports) {
             return Vec::new();
         }

@@ -1,4 +1,5 @@
-//! Tests of when a broker may open a partition's log. A running broker supplies the controller and settings.
+//! Tests of when a broker may open a partition's log, and of when it leaves an ELR. A running broker supplies the
+//! controller and settings.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -6,9 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_env::block::BlockPool;
+use chronik_metadata::image::RESOURCE_TOPIC;
+use chronik_metadata::record::{Config, FeatureLevel, PartitionRecord, TopicRecord};
 use chronik_metadata::request::{CreateTopics, DeleteTopics, NewTopic, TopicDefaults, TopicRef};
+use chronik_metadata::{Image, Record};
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::types::{BrokerId, PartitionId, TopicName};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, PartitionKey, TopicId, TopicName};
 
 use super::Partitions;
 use crate::directory::{Checkpoints, DataDir};
@@ -78,5 +82,34 @@ fn recreated_topic_waits_for_removals_without_blocking_other_logs() {
         drop(batch);
         assert_eq!(opener.join().expect("the thread should not panic"), None);
     });
+    running.stop();
+}
+
+#[test]
+fn broker_leaves_only_the_elrs_of_unclean_async_partitions_at_level_1() {
+    let running = TestBroker::start();
+    let partitions = separate_partitions(&running);
+    let (topic_id, node_id) = (TopicId::from_u128(7), partitions.settings.node_id().0);
+    let image = |level, flush_mode: &str| {
+        let (resource_name, key, value) = ("t".to_owned(), "flush.mode".to_owned(), Some(flush_mode.to_owned()));
+        let mut records = vec![
+            Record::FeatureLevel(FeatureLevel { level }),
+            Record::Topic(TopicRecord { topic_id: topic_id.into(), name: "t".to_owned(), created_ms: 0 }),
+            Record::Config(Config { resource_type: RESOURCE_TOPIC, resource_name, key, value }),
+        ];
+        records.extend([(0, node_id), (1, node_id), (2, 9)].map(|(partition, elr_member)| {
+            let (topic_id, replicas, elr) = (topic_id.into(), vec![node_id, 9], vec![elr_member]);
+            Record::Partition(PartitionRecord { topic_id, partition, replicas, elr, leader: -1, ..Default::default() })
+        }));
+        let mut image = Image::default();
+        image.apply(Offset(0), LeaderEpoch(0), &records);
+        image
+    };
+    // Partition 1 was closed cleanly, and the ELR of partition 2 does not contain this broker.
+    let unclean = [0, 2].map(|index| (topic_id, PartitionId(index)));
+    partitions.dir.unclean().finish_recovery(unclean.into()).expect("recovery finishes");
+    assert_eq!(partitions.elrs_to_leave(&image(1, "async")), [PartitionKey { topic_id, index: PartitionId(0) }]);
+    assert!(partitions.elrs_to_leave(&image(1, "sync")).is_empty());
+    assert!(partitions.elrs_to_leave(&image(2, "async")).is_empty());
     running.stop();
 }
