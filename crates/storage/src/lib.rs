@@ -60,6 +60,7 @@
 //! ```
 
 mod aborted;
+mod check;
 pub mod checkpoint;
 pub mod checksummed;
 pub mod compaction;
@@ -99,6 +100,7 @@ pub mod unclean;
 mod walk;
 
 pub use aborted::{AbortedError, AbortedTransaction, AbortedVersion};
+pub use check::{CheckError, check_files};
 pub use corruption::{CorruptRange, FILE_NAME as CORRUPT_RANGES_FILE};
 pub use error::{AppendError, ChangeError, OpenError, ReadError};
 pub use files::{DEFAULT_INDEX_BYTES, DEFAULT_OPEN_FILES, FileCache};

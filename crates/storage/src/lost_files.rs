@@ -54,6 +54,18 @@ pub(crate) fn prepare_replica(
     Ok(())
 }
 
+/// Returns whether an offset gap after the closed segment at index `at` would be a loss, and not due to compaction.
+pub(crate) fn may_be_truncated(listing: &Listing, at: usize, summaries: &Summaries, is_compacted: bool) -> bool {
+    let (segment_file, next_offset) = (listing.segments[at], listing.segments[at + 1].base_offset);
+    // Closing a segment writes a producer snapshot, which is flushed before compaction can leave a gap there.
+    let is_unflushed = listing.snapshots.last().is_none_or(|snapshot| *snapshot < next_offset);
+    match summaries.get(&segment_file.base_offset) {
+        _ if is_unflushed => true,
+        Some(summary) if segment_file.len <= summary.log_size => segment_file.len < summary.log_size,
+        _ => !is_compacted,
+    }
+}
+
 impl Recoverer<'_> {
     /// Records a missing range for each segment that is lost, and for each closed segment that has lost its end.
     pub fn find_lost_records(&mut self, replica: ReplicaOptions) -> Result<(), OpenError> {
@@ -64,16 +76,9 @@ impl Recoverer<'_> {
         self.list_lost_segments(&summaries);
         self.handle_lost_segments()?;
         for at in 0..self.listing.segments.len() - 1 {
-            let segment_file = self.listing.segments[at];
-            // Closing a segment writes a producer snapshot, which is flushed before compaction can leave a gap there.
-            let next_offset = self.listing.segments[at + 1].base_offset;
-            let is_unflushed = self.listing.snapshots.last().is_none_or(|snapshot| *snapshot < next_offset);
-            let may_be_truncated = match summaries.get(&segment_file.base_offset) {
-                _ if is_unflushed => true,
-                Some(summary) if segment_file.len <= summary.log_size => segment_file.len < summary.log_size,
-                _ => !replica.is_compacted,
-            };
-            if may_be_truncated && !self.has_missing_range(segment_file) {
+            if may_be_truncated(&self.listing, at, &summaries, replica.is_compacted)
+                && !self.has_missing_range(self.listing.segments[at])
+            {
                 self.check_segment_end(at)?;
             }
         }

@@ -12,6 +12,7 @@ use chronik_protocol::batch::HEADER_LEN;
 use chronik_protocol::records::{self, Limits};
 use chronik_protocol::types::{Offset, PartitionId};
 use chronik_storage::checkpoint::{self, Offsets};
+use chronik_storage::{CheckpointedOffsets, check_files};
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Map, Value, json};
 use std::ops::ControlFlow;
@@ -37,7 +38,7 @@ pub struct Args {
 enum Command {
     /// Show a data directory's cluster and node IDs, shutdown state and partitions
     Info(Info),
-    /// Verify every record batch. Exits with 1 if any batch is corrupt
+    /// Verify every record batch and look for lost segments. Exits with 1 if a log is corrupt or incomplete
     Check(Check),
     /// Print the record batches or records of a partition
     Dump(dump::Dump),
@@ -133,6 +134,7 @@ fn read_checkpoint(dir: &Path, file: &str) -> Result<Offsets, CliError> {
 
 fn run_check(args: &Check, output: Output) -> Result<(), CliError> {
     let dir = files::read_data_dir(&args.dir)?;
+    let start_offsets = read_checkpoint(&dir.path, checkpoint::LOG_START)?;
     let recovery_points = read_checkpoint(&dir.path, checkpoint::RECOVERY_POINT)?;
     let mut report = Report::new(&["topic", "partition", "batches", "records", "end_offset", "finding"]);
     let progress = Progress::until_done("bytes checked");
@@ -142,9 +144,9 @@ fn run_check(args: &Check, output: Output) -> Result<(), CliError> {
         if !args.partitions.is_empty() && unknown.remove(name(p).as_str()).is_none() {
             continue;
         }
-        let recovery_point =
-            recovery_points.get(&(p.topic.clone(), PartitionId(p.partition))).copied().unwrap_or(Offset(0));
-        check_partition(&dir, p, recovery_point, &progress, &mut report)?;
+        let key = (p.topic.clone(), PartitionId(p.partition));
+        let recovery_point = recovery_points.get(&key).copied().unwrap_or(Offset(0));
+        check_partition(&dir, p, start_offsets.get(&key).copied(), recovery_point, &progress, &mut report)?;
     }
     for name in unknown.keys() {
         report.add_failure(vec![json!(name)], "the partition does not exist in this data directory");
@@ -156,6 +158,7 @@ fn run_check(args: &Check, output: Output) -> Result<(), CliError> {
 fn check_partition(
     dir: &DataDir,
     partition: &PartitionDir,
+    log_start: Option<Offset>,
     recovery_point: Offset,
     progress: &Progress,
     report: &mut Report,
@@ -197,7 +200,8 @@ fn check_partition(
                 problem.1
             );
             // After an unclean shutdown, invalid data in the last segment beyond the recovery point may be a torn
-            // write. Log recovery handles it at the next startup, so it is not reported as corruption.
+            // write. Log recovery handles it at the next startup, so it is corruption only if valid batches follow it,
+            // which `check_files` determines.
             let is_tail = index + 1 == partition.segments.len() && recovery_point <= end && !dir.clean;
             if !is_tail {
                 report.add_failure(name, &location);
@@ -208,6 +212,11 @@ fn check_partition(
             ));
         }
     }
-    report.add_row([name, vec![json!(batches), json!(record_count), json!(end), finding]].concat());
+    let path = dir.path.join(format!("{}-{}", partition.topic, partition.partition));
+    let checkpointed = CheckpointedOffsets { log_start_offset: log_start.unwrap_or(Offset(0)), recovery_point };
+    match check_files(&RealDisk, &path, checkpointed, dir.clean && log_start.is_some()) {
+        Ok(()) => report.add_row([name, vec![json!(batches), json!(record_count), json!(end), finding]].concat()),
+        Err(e) => report.add_failure(name, &e.to_string()),
+    }
     Ok(())
 }

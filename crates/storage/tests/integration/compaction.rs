@@ -122,6 +122,18 @@ fn latest_record_per_key_is_retained() {
 }
 
 #[test]
+fn offline_check_accepts_the_gaps_of_compaction() {
+    let disk = disk();
+    let (mut log, _) = open(&disk, &small_segments(), with_recovery_point(0), LastShutdown::Clean);
+    (0..40).for_each(|_| append(&mut log, Compression::None, &[("a", Some("v"))]));
+    for _ in 0..2 {
+        compact(&mut log, 0, compaction_options(), NOW).expect("compaction should be due");
+        chronik_storage::check_files(&disk, &dir(), with_recovery_point(40), true).expect("the log should be intact");
+    }
+    assert!(records(&log).len() < 10);
+}
+
+#[test]
 fn reads_skip_compacted_offsets() {
     let disk = disk();
     let (mut log, _) = open(&disk, &small_segments(), with_recovery_point(0), LastShutdown::Clean);

@@ -5,7 +5,8 @@ use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::batch::{BatchHeader, Compression, HEADER_LEN};
 use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::{
-    CheckpointedOffsets, LastShutdown, Log, LogOptions, OpenError, ReadError, ReplicaOptions, SequenceCheck,
+    CheckError, CheckpointedOffsets, LastShutdown, Log, LogOptions, OpenError, ReadError, ReplicaOptions,
+    SequenceCheck, check_files,
 };
 
 use crate::common::*;
@@ -249,4 +250,52 @@ fn compacted_log_skips_a_segment_that_is_lost_together_with_the_summaries() {
     let (log, _) = open(&disk, &replica(true), with_recovery_point(END), LastShutdown::Clean);
     let remaining: Vec<_> = batches.into_iter().filter(|batch| !lost_batches.contains(batch)).collect();
     assert!(read_all(&log) == remaining && log.corrupt_ranges().is_empty());
+}
+
+#[test]
+fn offline_check_finds_every_lost_or_truncated_segment() {
+    let (pristine, batches) = write_log();
+    check_files(&pristine, &dir(), with_recovery_point(END), true).expect("the log should be intact");
+    for segment in log_names(&pristine) {
+        for case in ["deleted", "deleted with its indexes", "emptied", "truncated", "deleted and recovered"] {
+            let disk = pristine.image(CrashMode::KeepAll, 1);
+            let cut = |len| disk.corrupt(&dir().join(&segment), |bytes| bytes.truncate(len)).expect("cut the file");
+            match case {
+                "emptied" => cut(0),
+                "truncated" => cut(batches[0].len()),
+                "deleted with its indexes" => {
+                    let is_lost = |name: &&String| name.starts_with(&segment[..20]) && !name.ends_with(".snapshot");
+                    names(&disk).iter().filter(is_lost).for_each(|name| delete(&disk, name));
+                }
+                _ => delete(&disk, &segment),
+            }
+            if case == "deleted and recovered" {
+                drop(open(&disk, &replica(false), with_recovery_point(END), LastShutdown::Clean));
+            }
+            let files = names(&disk);
+            let result = check_files(&disk, &dir(), with_recovery_point(END), true);
+            assert!(matches!(result, Err(CheckError::Missing { .. })), "{segment} {case}: {result:?}");
+            assert_eq!(names(&disk), files);
+        }
+    }
+}
+
+#[test]
+fn offline_check_accepts_segments_that_retention_deleted_after_the_checkpoint() {
+    let (disk, _) = write_log();
+    let (mut log, _) = open(&disk, &replica(false), with_recovery_point(END), LastShutdown::Clean);
+    log.advance_log_start(Offset(END / 2));
+    assert!(log.delete_below_start(NOW).expect("delete segments").removed_segments > 0);
+    check_files(&disk, &dir(), with_recovery_point(END), false).expect("the log should be intact");
+}
+
+#[test]
+fn offline_check_finds_a_wrong_or_missing_topic_id() {
+    let (disk, _) = write_log();
+    let check = || check_files(&disk, &dir(), with_recovery_point(END), true);
+    // The first character of the topic ID changes from `E` to `D`.
+    disk.corrupt(&dir().join("partition.metadata"), |bytes| bytes[21] ^= 1).expect("flip a bit");
+    assert!(matches!(check(), Err(CheckError::TopicId)), "{:?}", check());
+    delete(&disk, "partition.metadata");
+    assert!(matches!(check(), Err(CheckError::TopicId)), "{:?}", check());
 }

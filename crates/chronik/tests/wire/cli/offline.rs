@@ -89,4 +89,19 @@ fn storage_check_and_dump_report_corruption() {
     file.set_len(end).expect("segment file should be truncated");
     let dumped = cli.run_plain(1, &["storage", "dump", &partition.display().to_string()]);
     assert!(dumped.out.lines().count() == 1 && dumped.err.contains("at byte"), "{dumped:?}");
+
+    let assert_reports = |expected: &str| {
+        let report = cli.run_plain(1, &check).json();
+        assert!(report[0]["error"]["message"].as_str().is_some_and(|text| text.contains(expected)), "{report}");
+    };
+    let mut bytes = std::fs::read(dir.join(format!("{topic}-0")).join(segment)).expect("file should be readable");
+    bytes[30] ^= 1;
+    std::fs::write(&log, bytes).expect("segment file should be writable");
+    assert_reports("probably disk corruption");
+    std::fs::remove_file(&log).expect("segment file should be removable");
+    std::fs::write(cli.temp_dir.join("copy/recovery-point-offset-checkpoint"), format!("0\n1\n{topic} 0 2\n"))
+        .expect("checkpoint should be written");
+    assert_reports("offsets 0 to 1 are missing");
+    std::fs::write(partition.join("partition.metadata"), "garbage").expect("file should be written");
+    assert_reports("partition.metadata");
 }
