@@ -191,6 +191,11 @@ fn render_chronik_metrics(broker: &MonitoredBroker, snapshot: &Snapshot) -> Stri
         image.memory_bytes() as u64,
     );
     gauge("metadata_offset", "Offset of the last record in this node's metadata image", image.offset().0.max(0) as u64);
+    gauge(
+        "metadata_feature_level",
+        "Feature level of the cluster in this node's metadata image",
+        image.feature_level().into(),
+    );
     gauge("connections", "Number of open connections on the Kafka listeners", broker.connections.total() as u64);
     gauge("fetch_sessions", "Number of incremental fetch sessions", broker.fetch_sessions.len() as u64);
     gauge(
