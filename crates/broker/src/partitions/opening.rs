@@ -160,19 +160,26 @@ fn replica_options(
 
 /// Logs the truncation and corruption found while a log was opened.
 pub(super) fn report_recovery(topic: &TopicName, partition: PartitionId, recovery: &RecoveryReport) {
-    if recovery.truncated_bytes > 0 {
-        warn!(
-            topic = %topic, %partition, bytes = recovery.truncated_bytes, offset = ?recovery.truncated_at,
-            saved_to = ?recovery.saved_files,
-            "recovery truncated a torn tail (an incomplete or invalid write at the end of the log)"
-        );
+    let (bytes, offset) = (recovery.truncated_bytes, recovery.truncated_at.map(|offset| offset.0));
+    if !recovery.saved_files.is_empty() {
+        warn!(%topic, %partition, bytes, offset, saved_to = ?recovery.saved_files,
+            "recovery truncated a torn tail in which valid batches followed an invalid one; this is probably disk \
+             corruption, so check the disk");
+    } else if bytes > 0 {
+        warn!(%topic, %partition, bytes, offset,
+            "recovery truncated a torn tail (an incomplete or invalid write at the end of the log)");
     }
     for range in &recovery.corrupt_ranges {
-        error!(
-            topic = %topic, %partition, segment = %range.segment, from_offset = %range.from_offset,
-            to_offset = %range.to_offset, from_position = range.from_position, to_position = range.to_position,
-                "found corrupt or missing records; this range is not served unless it is repaired from another \
-                 replica, and the rest of the log remains readable"
-        );
+        let cause = match (range.is_missing(), range.from_position) {
+            (true, 0) => "the segment file is missing or empty".to_owned(),
+            (true, len) => {
+                format!("the segment file was truncated to {len} bytes, or the next segment file is missing")
+            }
+            (false, from) => format!("bytes {from} to {} of the segment file are corrupt", range.to_position - 1),
+        };
+        error!(%topic, %partition, file = range.file_name(), from_offset = %range.from_offset,
+            to_offset = %range.to_offset,
+            "found unreadable records, because {cause}; they are not served unless they are repaired from another \
+             replica, and the rest of the log remains readable");
     }
 }

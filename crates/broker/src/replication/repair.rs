@@ -45,9 +45,9 @@ pub(crate) struct ReplicaRepairer {
     pub(crate) peers: Arc<Peers>,
 }
 
-/// Corrupt ranges that have already been logged, keyed by partition, segment and end offset. The start offset is not
-/// part of the key, so the remainder of a partly repaired range is not logged again.
-type LoggedRanges = HashSet<(PartitionKey, Offset, Offset)>;
+/// The start offsets of the corrupt ranges that have already been logged, keyed by partition, segment and end offset.
+/// The remainder of a partly repaired range has the same key, so it is not logged again.
+type LoggedRanges = BTreeMap<(PartitionKey, Offset, Offset), Offset>;
 
 /// The progress of confirming that the leader can read the records that a rebuild would discard.
 struct Confirmation {
@@ -71,7 +71,7 @@ impl ReplicaRepairer {
         loop {
             let corrupt = self.partitions.corrupt_partitions();
             let keys: HashSet<_> = corrupt.iter().map(|partition| partition.key).collect();
-            logged.retain(|(key, _, _)| keys.contains(key));
+            logged.retain(|(key, _, _), _| keys.contains(key));
             confirmations.retain(|key, _| keys.contains(key));
             for partition in corrupt {
                 self.repair_partition(&partition, &mut logged).await;
@@ -102,14 +102,15 @@ impl ReplicaRepairer {
                 return;
             }
             for range in &ranges {
-                if logged.insert((partition.key, range.segment, range.to_offset)) {
+                let from_offset = *logged.entry((partition.key, range.segment, range.to_offset)).or_insert_with(|| {
                     let (from_offset, to_offset) = (range.from_offset, range.to_offset);
                     warn!(
                         topic = %partition.topic, partition = %index, file = range.file_name(), %from_offset, %to_offset,
                         "records are corrupt or missing in the local log; requesting them from other replicas"
                     );
-                }
-                self.repair_range(partition, metadata, *range).await;
+                    from_offset
+                });
+                self.repair_range(partition, metadata, *range, from_offset).await;
             }
             previous_ranges = ranges;
         }
@@ -117,7 +118,14 @@ impl ReplicaRepairer {
 
     /// Tries to repair a corrupt offset range from each of the other replicas in turn, starting with the leader and the
     /// ISR. A replica outside the ISR is a valid source too, because leader epoch and offset identify a batch.
-    async fn repair_range(&self, partition: &Arc<Partition>, metadata: &PartitionMetadata, range: CorruptRange) {
+    /// `from_offset` is where the range started before any part of it was repaired.
+    async fn repair_range(
+        &self,
+        partition: &Arc<Partition>,
+        metadata: &PartitionMetadata,
+        range: CorruptRange,
+        from_offset: Offset,
+    ) {
         let node_id = self.settings.node_id();
         let mut sources: Vec<_> = metadata.replicas().iter().copied().filter(|id| *id != node_id).collect();
         sources.sort_by_key(|id| (*id != metadata.leader, !metadata.isr().contains(id)));
@@ -131,7 +139,7 @@ impl ReplicaRepairer {
                     if !partition.ranges_to_repair().iter().any(is_remainder) {
                         info!(
                             topic = %partition.topic, partition = %partition.key.index, file = range.file_name(),
-                            to_offset = %range.to_offset, broker = %source,
+                            %from_offset, to_offset = %range.to_offset, broker = %source,
                             "repaired corrupt or missing records from another replica"
                         );
                         self.partitions.metrics().repaired_ranges.inc();

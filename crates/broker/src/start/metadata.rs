@@ -219,8 +219,9 @@ impl Opener<'_> {
                 warn_at = stable_since + WARNING_INTERVAL;
                 warn!(
                     "waiting for the other voters to elect a controller without this node, which does not vote because \
-                     it may have lost committed metadata: {reason}. Start the other voters. If too many of them are \
-                     permanently lost, see the recovery guide"
+                     it may have lost committed metadata: {reason}. Start any voters that are stopped. If the intact \
+                     voters cannot form a majority, because the others are permanently lost or also log this message, \
+                     see `chronik cluster recover` in the recovery guide"
                 );
             }
         }

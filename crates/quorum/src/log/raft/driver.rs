@@ -606,7 +606,7 @@ impl Driver {
         // Persisting the commit offset lets the next start apply these entries before it has contact with a leader.
         let closed = blocking_on(&*self.cx.env.tasks, Pool::Metadata, move || disk::close(&state_file, &mut log, vote));
         if let Some(Err(error)) = closed.await {
-            tracing::error!(dir = %self.cx.location.dir.display(), ?error, "cannot close the metadata log cleanly during shutdown; marking the log as failed");
+            tracing::error!(dir = %self.cx.location.dir.display(), %error, "cannot close the metadata log cleanly during shutdown; marking the log as failed");
             self.cx.published.fail();
         }
     }
