@@ -1,4 +1,4 @@
-//! Runs a three-node cluster of one broker implementation, and kills and restarts individual nodes.
+//! Runs a cluster of one broker implementation, and kills and restarts individual nodes.
 
 use std::net::SocketAddr;
 
@@ -8,7 +8,7 @@ use crate::process::wait_until;
 use crate::subject::Broker;
 use crate::wire::{Connection, WireError};
 
-/// Number of nodes in a cluster. Each node is both a controller and a broker.
+/// Number of nodes in the cluster benchmarks. Each node is both a controller and a broker.
 pub const NODES: u8 = 3;
 
 /// A running cluster. `nodes` and `setups` have the same order.
@@ -22,12 +22,13 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts all nodes with empty data directories and waits until each node reports the full cluster.
+    /// Starts `count` nodes with empty data directories and waits until each node reports the full cluster. A single
+    /// node runs standalone.
     ///
     /// # Errors
     /// Fails if a node cannot be started or the cluster does not form in time.
-    pub fn launch(bench: &Bench, broker: Broker, name: &str) -> Result<Self, MeasureError> {
-        let setups = NodeSetup::cluster(&bench.tools, broker, name, NODES.into())?;
+    pub fn launch(bench: &Bench, broker: Broker, name: &str, count: u8) -> Result<Self, MeasureError> {
+        let setups = NodeSetup::cluster(&bench.tools, broker, name, count.into())?;
         let nodes = setups.iter().map(|setup| setup.launch(&bench.tools)).collect::<Result<_, _>>()?;
         let cluster = Self { broker, nodes, setups };
         cluster.wait_for_all_nodes()?;
@@ -42,6 +43,11 @@ impl Cluster {
 
     pub fn nodes(&self) -> &[BrokerProcess] {
         &self.nodes
+    }
+
+    /// Returns the client address of every node, including killed nodes.
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        self.setups.iter().map(NodeSetup::address).collect()
     }
 
     pub fn broker(&self) -> Broker {
@@ -93,9 +99,11 @@ impl Cluster {
     }
 
     fn wait_for_all_nodes(&self) -> Result<(), LaunchError> {
+        let count = self.setups.len() as u8;
         let sees_all = |setup: &NodeSetup| -> Result<bool, WireError> {
             let mut node = Connection::open(setup.address())?;
-            Ok(node.metadata(Some("none"))?.brokers == i32::from(NODES) && node.quorum()?.voters == NODES)
+            Ok(node.metadata(Some("none"))?.brokers == i32::from(count)
+                && (count == 1 || node.quorum()?.voters == count))
         };
         let unready = self.setups.iter().find(|setup| !wait_until(START_TIMEOUT, || sees_all(setup).unwrap_or(false)));
         unready.map_or(Ok(()), |setup| Err(setup.not_ready()))

@@ -63,6 +63,7 @@ impl DataFile {
         let name = match part {
             Part::SingleNode => "single-node.jsonl",
             Part::Cluster => "cluster.jsonl",
+            Part::Transactions => "transactions.jsonl",
             Part::FirstRecord => "first-record.jsonl",
         };
         fs::create_dir_all(dir)?;

@@ -3,10 +3,11 @@
 
 use crate::plan::{
     CEILING_100B, CLOSED_1K, CLOSED_100B, CLUSTER_COMMITS_RAW, CLUSTER_CREATE, CLUSTER_CREATE_FORWARDED,
-    CLUSTER_FAILOVER, CLUSTER_METADATA, CLUSTER_PRODUCE_1K, CLUSTER_PRODUCE_100B, CLUSTER_USED, CLUSTER_WRITE_FAILOVER,
-    COMMITS_RAW, CONSUME, CONSUME_1K, IDLE, LATENCY_ONE, MANY_CREATE, MANY_CREATE_FEW, MANY_METADATA, METADATA,
-    PING_PONG, PRODUCE, PRODUCE_1K, PRODUCE_100B, PRODUCE_100B_6P_IDEMPOTENT, PRODUCE_100B_IDEMPOTENT, START_CLEAN,
-    START_EMPTY, START_KILLED, START_TOPICS, SYNC_RATE, WAITING_FETCH_FEW, WAITING_FETCH_MANY, WINDOW_1K,
+    CLUSTER_FAILOVER, CLUSTER_METADATA, CLUSTER_PRODUCE_1K, CLUSTER_PRODUCE_100B, CLUSTER_TRANSACTIONS, CLUSTER_USED,
+    CLUSTER_WRITE_FAILOVER, COMMITS_RAW, CONSUME, CONSUME_1K, IDLE, IDLE_FAILOVER, LATENCY_ONE, LOADED_FAILOVER,
+    MANY_CREATE, MANY_CREATE_FEW, MANY_METADATA, METADATA, PING_PONG, PRODUCE, PRODUCE_1K, PRODUCE_100B,
+    PRODUCE_100B_6P_IDEMPOTENT, PRODUCE_100B_IDEMPOTENT, START_CLEAN, START_EMPTY, START_KILLED, START_TOPICS,
+    SYNC_RATE, TRANSACTIONS, WAITING_FETCH_FEW, WAITING_FETCH_MANY, WINDOW_1K,
 };
 use crate::results::{Metric, Results, Row};
 use crate::subject::Subject;
@@ -104,6 +105,7 @@ pub fn goals() -> Vec<Goal> {
     let mut goals = against_tansu();
     goals.extend(against_kafka());
     goals.extend(replicated());
+    goals.extend(transactions());
     goals.extend(independent_of_other_brokers());
     goals
 }
@@ -167,6 +169,23 @@ fn replicated() -> Vec<Goal> {
     };
     let mut goals: Vec<Goal> = [CLUSTER_PRODUCE_100B, CLUSTER_PRODUCE_1K].into_iter().flat_map(goals_for).collect();
     goals.push(Goal::new(CLUSTER_USED, Metric::Rss, kafka, Bound::AtMost(0.1)));
+    goals
+}
+
+/// Returns the goals for transactions. If Chronik fsyncs, it commits at least twice as many as Apache Kafka without
+/// fsync, with a lower p99. The load must not change the failover times, with a margin for random election timeouts.
+fn transactions() -> Vec<Goal> {
+    let kafka = Baseline::Peer(Subject::Kafka);
+    let mut goals = Vec::new();
+    for row in TRANSACTIONS.iter().chain(&CLUSTER_TRANSACTIONS) {
+        goals.push(Goal::new(row.name, Metric::Rate, kafka, Bound::AtLeast(2.0)).only(Subject::ChronikSync));
+        goals.push(Goal::new(row.name, Metric::P99, kafka, Bound::AtMost(1.0)).only(Subject::ChronikSync));
+    }
+    for (loaded, idle) in [(LOADED_FAILOVER.create, IDLE_FAILOVER.create), (LOADED_FAILOVER.write, IDLE_FAILOVER.write)]
+    {
+        let without_load = Baseline::SameSubject(idle, Metric::Failover);
+        goals.push(Goal::new(loaded, Metric::Failover, without_load, Bound::AtMost(1.2)));
+    }
     goals
 }
 

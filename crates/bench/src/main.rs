@@ -17,6 +17,7 @@ mod goals;
 mod machine;
 mod plan;
 mod process;
+mod producer;
 mod report;
 mod results;
 mod scripts;
@@ -167,10 +168,12 @@ fn run(args: &RunArgs) -> Result<(), FatalError> {
     if let Some(partitions) = args.failover_partitions {
         plan.failover_partitions = partitions.max(1);
     }
-    let (cluster_sections, standalone_sections) =
-        args.sections.iter().partition(|section| **section == Section::Cluster);
-    let parts: [(Part, Vec<Section>); 2] = [(Part::SingleNode, standalone_sections), (Part::Cluster, cluster_sections)];
-    for (part, sections) in parts.into_iter().filter(|(_, sections)| !sections.is_empty()) {
+    for part in [Part::SingleNode, Part::Cluster, Part::Transactions] {
+        let sections: Vec<Section> =
+            args.sections.iter().copied().filter(|section| Part::of(*section) == part).collect();
+        if sections.is_empty() {
+            continue;
+        }
         let machine = machine::Machine::detect(tools.root());
         let mut bench = Bench::new(tools.clone(), plan.clone(), args.shared.brokers.clone(), sections);
         section::run(&mut bench);

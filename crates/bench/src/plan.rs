@@ -150,6 +150,48 @@ pub const CLUSTER_PRODUCE: [ProduceRow; 3] = [
     row(CLUSTER_PRODUCE_1K, Some(CLUSTER_CONSUME[1]), 1024, 6, -1),
 ];
 
+/// A transaction benchmark in which `producers` producers, each with its own transactional ID, commit concurrently.
+pub struct TransactionRow {
+    pub name: Row,
+    pub producers: u32,
+}
+
+/// Number of partitions of the topic that the producers of a transaction benchmark share.
+pub const TRANSACTION_TOPIC_PARTITIONS: u32 = 6;
+/// Number of partitions to which each transaction writes one record.
+pub const PARTITIONS_PER_TRANSACTION: u32 = 3;
+
+pub const TRANSACTIONS: [TransactionRow; 3] = [
+    TransactionRow { name: "transactions, 1 producer", producers: 1 },
+    TransactionRow { name: "transactions, 100 producers", producers: 100 },
+    TransactionRow { name: "transactions, 1,000 producers", producers: 1_000 },
+];
+
+pub const CLUSTER_TRANSACTIONS: [TransactionRow; 3] = [
+    TransactionRow { name: "3 nodes: transactions, 1 producer", producers: 1 },
+    TransactionRow { name: "3 nodes: transactions, 100 producers", producers: 100 },
+    TransactionRow { name: "3 nodes: transactions, 1,000 producers", producers: 1_000 },
+];
+
+/// The result rows for one kill of the controller in the transaction benchmarks.
+pub struct FailoverRows {
+    pub create: Row,
+    pub write: Row,
+}
+
+/// Number of transactional producers that run during a failover under load.
+pub const FAILOVER_PRODUCERS: u32 = 1_000;
+
+pub const IDLE_FAILOVER: FailoverRows = FailoverRows {
+    create: "kill -9 without load, until a topic is created",
+    write: "kill -9 without load, until partitions accept writes",
+};
+pub const LOADED_FAILOVER: FailoverRows = FailoverRows {
+    create: "kill -9 with 1,000 producers, until a topic is created",
+    write: "kill -9 with 1,000 producers, until partitions accept writes",
+};
+pub const TRANSACTION_FAILOVER: Row = "kill -9 with 1,000 producers, until every producer has committed";
+
 /// A group of benchmarks that can be selected with `--sections`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Section {
@@ -164,10 +206,11 @@ pub enum Section {
     Topics,
     Many,
     Cluster,
+    Transactions,
 }
 
 impl Section {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Limits,
         Self::Produce,
         Self::Latency,
@@ -179,6 +222,7 @@ impl Section {
         Self::Topics,
         Self::Many,
         Self::Cluster,
+        Self::Transactions,
     ];
 
     pub fn name(self) -> &'static str {
@@ -194,6 +238,7 @@ impl Section {
             Self::Topics => "topics",
             Self::Many => "many",
             Self::Cluster => "cluster",
+            Self::Transactions => "transactions",
         }
     }
 }
@@ -208,7 +253,7 @@ impl fmt::Display for Section {
 #[derive(Debug, thiserror::Error)]
 #[error(
     "unknown section {0:?}: expected one of limits, produce, latency, window, commits, fetches, start, partitions, \
-     topics, many, cluster"
+     topics, many, cluster, transactions"
 )]
 pub struct UnknownSection(String);
 
@@ -238,6 +283,10 @@ pub struct Plan {
     pub pipelined_requests: u32,
     /// Duration of each offset commit benchmark.
     pub commit_duration: Duration,
+    /// Duration of one round of a transaction benchmark.
+    pub transaction_duration: Duration,
+    /// Duration of the transaction load that warms up Apache Kafka before the transaction benchmarks.
+    pub jvm_warm_up: Duration,
     /// Number of requests in each fetch session benchmark.
     pub fetches: u32,
     /// Number of topics in the topic creation and startup benchmarks. The topic creation benchmark creates half of them
@@ -273,6 +322,8 @@ impl Plan {
             serial_requests: 2_000,
             pipelined_requests: 20_000,
             commit_duration: Duration::from_secs(4),
+            transaction_duration: Duration::from_secs(2),
+            jvm_warm_up: Duration::from_secs(30),
             fetches: 1_000,
             topics: 1_000,
             many_topics: 10_000,
@@ -285,7 +336,7 @@ impl Plan {
         }
     }
 
-    /// Returns a smoke test plan: one small round that takes a minute or two. Its results are not meaningful.
+    /// Returns a smoke test plan: one small round that takes a few minutes. Its results are not meaningful.
     pub fn quick() -> Self {
         Self {
             rounds: 1,
@@ -296,6 +347,8 @@ impl Plan {
             serial_requests: 200,
             pipelined_requests: 1_000,
             commit_duration: Duration::from_secs(1),
+            transaction_duration: Duration::from_secs(1),
+            jvm_warm_up: Duration::from_secs(1),
             fetches: 50,
             topics: 100,
             many_topics: 500,

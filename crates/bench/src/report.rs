@@ -8,12 +8,15 @@ use crate::machine::Machine;
 use crate::plan::{
     CEILING_1K, CEILING_100B, CEILING_IDEMPOTENT, CLUSTER_COMMITS, CLUSTER_CONSUME, CLUSTER_CREATE,
     CLUSTER_CREATE_FORWARDED, CLUSTER_FAILOVER, CLUSTER_IDLE, CLUSTER_LATENCY, CLUSTER_METADATA, CLUSTER_METADATA_ONE,
-    CLUSTER_PRODUCE, CLUSTER_USED, CLUSTER_WRITE_FAILOVER, COMMITS, CONSUME, CREATE_BATCH, CREATE_SINGLE, FETCHES,
-    IDLE, LATENCY_ALL, LATENCY_ONE, MANY_CREATE, MANY_CREATE_FEW, MANY_METADATA, METADATA, PING_PONG, PRODUCE, Plan,
-    START_CLEAN, START_EMPTY, START_KILLED, START_TOPICS, SYNC_RATE, WINDOWS,
+    CLUSTER_PRODUCE, CLUSTER_TRANSACTIONS, CLUSTER_USED, CLUSTER_WRITE_FAILOVER, COMMITS, CONSUME, CREATE_BATCH,
+    CREATE_SINGLE, FETCHES, IDLE, IDLE_FAILOVER, LATENCY_ALL, LATENCY_ONE, LOADED_FAILOVER, MANY_CREATE,
+    MANY_CREATE_FEW, MANY_METADATA, METADATA, PARTITIONS_PER_TRANSACTION, PING_PONG, PRODUCE, Plan, START_CLEAN,
+    START_EMPTY, START_KILLED, START_TOPICS, SYNC_RATE, Section, TRANSACTION_FAILOVER, TRANSACTION_TOPIC_PARTITIONS,
+    TRANSACTIONS, WINDOWS,
 };
 use crate::results::{Metric, Results, Row};
 use crate::subject::Subject;
+use crate::wire::transactions::VALUE_BYTES;
 
 /// Renders the full report: header, result tables, goals and failures.
 pub fn markdown(bench: &Bench, machine: &Machine, part: Part) -> String {
@@ -30,7 +33,18 @@ pub fn markdown(bench: &Bench, machine: &Machine, part: Part) -> String {
 pub enum Part {
     SingleNode,
     Cluster,
+    Transactions,
     FirstRecord,
+}
+
+impl Part {
+    pub fn of(section: Section) -> Self {
+        match section {
+            Section::Cluster => Self::Cluster,
+            Section::Transactions => Self::Transactions,
+            _ => Self::SingleNode,
+        }
+    }
 }
 
 /// Appends a line to a `String`, ignoring the `fmt::Result` because writing to a `String` cannot fail.
@@ -53,13 +67,20 @@ pub fn first_record_header(machine: &Machine, rounds: u32) -> String {
 
 fn write_header(out: &mut String, bench: &Bench, machine: &Machine, part: Part) {
     let Plan { rounds, warm_ups, messages_100b, messages_1k, .. } = bench.plan;
-    let title = if part == Part::Cluster { "Three-node clusters" } else { "Benchmarks" };
+    let title = match part {
+        Part::Cluster => "Three-node clusters",
+        Part::Transactions => "Transactions",
+        _ => "Benchmarks",
+    };
     line!(out, "## {title}, {}", machine.date);
     line!(out);
     line!(out, "- Commit {}; command: `{}`", machine.commit, machine.command);
     line!(out, "- {}; load average before the run: {}", machine.hardware, machine.load);
     for version in bench.tools.versions(&bench.brokers) {
         line!(out, "- {version}");
+    }
+    if part == Part::Transactions {
+        return write_transaction_method(out, &bench.plan);
     }
     line!(
         out,
@@ -104,10 +125,27 @@ fn write_header(out: &mut String, bench: &Bench, machine: &Machine, part: Part) 
     );
 }
 
+fn write_transaction_method(out: &mut String, plan: &Plan) {
+    let Plan { rounds, transaction_duration, jvm_warm_up, .. } = plan;
+    line!(
+        out,
+        "- Values are the median (min..max) of {rounds} consecutive round(s) of {transaction_duration:?}. Apache Kafka \
+         first ran transactions for {jvm_warm_up:?}. The client and the brokers share the cores of one machine. \
+         chronik-sync acknowledges after fsync, and kafka after writing to the page cache."
+    );
+    line!(
+        out,
+        "- A transaction writes one record of {VALUE_BYTES} B to each of {PARTITIONS_PER_TRANSACTION} of a topic's \
+         {TRANSACTION_TOPIC_PARTITIONS} partitions, with raw requests in transaction version 2 and the Java client's \
+         backoff. p50 and p99 run from the first Produce request to the EndTxn response. CPU time is per transaction. \
+         A result is reported only if a `read_committed` consumer counts exactly the committed records."
+    );
+}
+
 fn write_tables(out: &mut String, results: &Results) {
     use Metric::{
-        BrokerCpu, BrokerSeconds, ClientCpu, E2eP50, E2eP99, Failover, FirstAck, FirstMessage, IdleCpu, Megabytes, P50,
-        P99, Rate, Ready, Rss, RssPerTopic, VisibleP50, VisibleP99,
+        BrokerCpu, BrokerSeconds, ClientCpu, E2eP50, E2eP99, EndTxnP50, EndTxnP99, Failover, FirstAck, FirstMessage,
+        IdleCpu, Megabytes, P50, P99, Rate, Ready, Rss, RssPerTopic, VisibleP50, VisibleP99,
     };
     let produce = PRODUCE.map(|row| row.name);
     let windows = WINDOWS.map(|row| row.name);
@@ -140,6 +178,11 @@ fn write_tables(out: &mut String, results: &Results) {
     write_table(out, results, "Latency with three replicas", &[CLUSTER_LATENCY], &latency);
     write_table(out, results, "Controller failover", &[CLUSTER_FAILOVER, CLUSTER_WRITE_FAILOVER], &[Failover]);
     write_table(out, results, "Memory usage on three nodes", &[CLUSTER_IDLE, CLUSTER_USED], &[Rss]);
+    let transactions: Vec<Row> = TRANSACTIONS.iter().chain(&CLUSTER_TRANSACTIONS).map(|row| row.name).collect();
+    write_table(out, results, "Commits", &transactions, &[Rate, P50, P99, EndTxnP50, EndTxnP99, BrokerCpu]);
+    let (idle, loaded) = (IDLE_FAILOVER, LOADED_FAILOVER);
+    let failovers = [idle.create, loaded.create, idle.write, loaded.write, TRANSACTION_FAILOVER];
+    write_table(out, results, "Controller failover with and without transactions", &failovers, &[Failover]);
     let limits = [SYNC_RATE, PING_PONG, CEILING_100B, CEILING_IDEMPOTENT, CEILING_1K];
     write_table(out, results, "Hardware and client baselines", &limits, &[Rate, Megabytes, ClientCpu, P50, P99]);
 }

@@ -10,7 +10,7 @@ pub type Row = &'static str;
 /// A measured quantity. Each metric has a fixed unit, which its column heading shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Metric {
-    /// Operations per second: messages, requests, topics or fsyncs, depending on the benchmark.
+    /// Operations per second: messages, requests, transactions, topics or fsyncs, depending on the benchmark.
     Rate,
     /// Payload throughput in MB (10^6 bytes) per second.
     Megabytes,
@@ -29,6 +29,9 @@ pub enum Metric {
     /// Median latency of a request or produce acknowledgment, in milliseconds. `P99` is the 99th percentile.
     P50,
     P99,
+    /// Median latency of EndTxn including its retries, in milliseconds. `EndTxnP99` is the 99th percentile.
+    EndTxnP50,
+    EndTxnP99,
     /// Median time until a new topic is visible on all nodes, in milliseconds. `VisibleP99` is the 99th percentile.
     VisibleP50,
     VisibleP99,
@@ -41,7 +44,7 @@ pub enum Metric {
     Ready,
     /// Time from broker launch until the first acknowledged produce request, in milliseconds.
     FirstAck,
-    /// Time from killing the active controller until a topic creation or a write succeeds again, in milliseconds.
+    /// Time from killing the active controller until the benchmark's operation succeeds again, in milliseconds.
     Failover,
 }
 
@@ -58,6 +61,8 @@ impl Metric {
             Self::RssPerTopic => "RSS kB/topic",
             Self::P50 => "p50 ms",
             Self::P99 => "p99 ms",
+            Self::EndTxnP50 => "EndTxn p50 ms",
+            Self::EndTxnP99 => "EndTxn p99 ms",
             Self::VisibleP50 => "on all nodes p50 ms",
             Self::VisibleP99 => "on all nodes p99 ms",
             Self::E2eP50 => "end to end p50 ms",

@@ -11,6 +11,7 @@ pub mod partitions;
 pub mod produce;
 pub mod start;
 pub mod topics;
+pub mod transactions;
 pub mod window;
 
 use crate::bench::Bench;
@@ -29,6 +30,7 @@ pub fn run(bench: &mut Bench) {
         (Section::Topics, topics::run),
         (Section::Many, topics::run_many),
         (Section::Cluster, cluster::run),
+        (Section::Transactions, transactions::run),
     ] {
         if bench.is_selected(section) {
             measure(bench);

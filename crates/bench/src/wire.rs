@@ -1,5 +1,7 @@
 //! A minimal synchronous Kafka protocol client, for measurements that must exclude a client library's internal delays.
 
+pub mod transactions;
+
 use std::io::{Error, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -19,6 +21,8 @@ pub enum WireError {
     ErrorResponse { address: SocketAddr, code: i16 },
     #[error("{address} sent a truncated response")]
     Truncated { address: SocketAddr },
+    #[error("the cluster reported no address for a partition leader or a transaction coordinator")]
+    UnknownNode,
 }
 
 /// A connection to one broker.
@@ -36,6 +40,15 @@ pub struct Metadata {
     pub error: i16,
     /// The smallest ISR size among the partitions of the first topic.
     pub min_isr_size: i32,
+    /// The leader's address for each partition of the first topic, or `None` if the partition has no leader.
+    pub leaders: Vec<Option<SocketAddr>>,
+}
+
+/// One partition of a `Metadata` response.
+struct PartitionMetadata {
+    index: i32,
+    leader: i32,
+    isr_size: i32,
 }
 
 /// A summary of a `DescribeQuorum` response.
@@ -90,25 +103,26 @@ impl Connection {
         self.read(&response, |fields| {
             fields.skip(4)?;
             let brokers = fields.i32()?;
+            let mut nodes = Vec::new();
             for _ in 0..brokers {
-                fields.skip(4)?;
-                fields.skip_string()?;
-                fields.skip(4)?;
+                nodes.push(fields.read_node()?);
                 fields.skip_string()?;
             }
             fields.skip_string()?;
             fields.skip(4)?;
             let topics = fields.i32()?;
-            let (mut error, mut min_isr_size) = (0, 0);
+            let (mut error, mut partitions) = (0, Vec::new());
             if topics > 0 {
                 error = fields.i16()?;
                 fields.skip_string()?;
                 fields.skip(1)?;
-                let partitions = fields.i32()?;
-                let counts = (0..partitions).map(|_| fields.read_isr_size()).collect::<Option<Vec<_>>>()?;
-                min_isr_size = counts.into_iter().min().unwrap_or(0);
+                partitions = (0..fields.i32()?).map(|_| fields.read_partition()).collect::<Option<_>>()?;
             }
-            Some(Metadata { brokers, topics, error, min_isr_size })
+            partitions.sort_unstable_by_key(|partition| partition.index);
+            let min_isr_size = partitions.iter().map(|partition| partition.isr_size).min().unwrap_or(0);
+            let address_of = |leader| nodes.iter().find(|(id, _)| *id == leader)?.1;
+            let leaders = partitions.iter().map(|partition| address_of(partition.leader)).collect();
+            Some(Metadata { brokers, topics, error, min_isr_size, leaders })
         })
     }
 
@@ -117,8 +131,8 @@ impl Connection {
     /// # Errors
     /// Fails if the request fails or the broker returns an error code.
     pub fn quorum(&mut self) -> Result<Quorum, WireError> {
-        // DescribeQuorum is the only request here that uses the flexible encoding (KIP-482): lengths are encoded as
-        // length + 1, and each structure ends with an empty tagged field section.
+        // DescribeQuorum uses the flexible encoding (KIP-482): lengths are encoded as length + 1, and each structure
+        // ends with an empty tagged field section.
         let request = Request::new(55, 0).i8(0).i8(2).compact_string(METADATA_LOG).i8(2).i32(0).i8(0).i8(0).i8(0);
         let response = self.send(request)?;
         let (code, quorum) = self.read(&response, |fields| {
@@ -152,9 +166,16 @@ impl Connection {
 
     /// Sends a request and returns the response without its length prefix.
     fn send(&mut self, request: Request) -> Result<Vec<u8>, WireError> {
-        let request = request.framed();
-        let mut exchange = || {
-            self.stream.write_all(&request)?;
+        self.write_request(request)?;
+        self.read_response()
+    }
+
+    fn write_request(&mut self, request: Request) -> Result<(), WireError> {
+        self.stream.write_all(&request.framed()).map_err(|source| WireError::Io { address: self.address, source })
+    }
+
+    fn read_response(&mut self) -> Result<Vec<u8>, WireError> {
+        let mut receive = || {
             let mut length = [0; 4];
             self.stream.read_exact(&mut length)?;
             let length = usize::try_from(i32::from_be_bytes(length)).unwrap_or(usize::MAX);
@@ -165,7 +186,7 @@ impl Connection {
             self.stream.read_exact(&mut response)?;
             Ok(response)
         };
-        exchange().map_err(|source| WireError::Io { address: self.address, source })
+        receive().map_err(|source| WireError::Io { address: self.address, source })
     }
 
     fn read<T>(
@@ -247,15 +268,24 @@ impl ResponseReader<'_> {
         self.bytes().map(i32::from_be_bytes)
     }
 
-    /// Reads one partition entry of a `Metadata` response and returns its ISR size.
-    fn read_isr_size(&mut self) -> Option<i32> {
+    /// Reads a node's ID, host and port. The address is `None` if the host is not an IP address.
+    fn read_node(&mut self) -> Option<(i32, Option<SocketAddr>)> {
+        let (id, length) = (self.i32()?, usize::try_from(self.i16()?).unwrap_or(0));
+        let host = String::from_utf8_lossy(self.0.get(..length)?).parse().ok();
+        self.skip(length)?;
+        let port = u16::try_from(self.i32()?).ok();
+        Some((id, host.zip(port).map(|(host, port)| SocketAddr::new(host, port))))
+    }
+
+    fn read_partition(&mut self) -> Option<PartitionMetadata> {
         const INT32_SIZE: usize = 4;
-        self.skip(2 + 2 * INT32_SIZE)?;
+        self.skip(2)?;
+        let (index, leader) = (self.i32()?, self.i32()?);
         let replicas = self.i32()?;
         self.skip(INT32_SIZE * usize::try_from(replicas).ok()?)?;
         let isr_size = self.i32()?;
         self.skip(INT32_SIZE * usize::try_from(isr_size).ok()?)?;
-        Some(isr_size)
+        Some(PartitionMetadata { index, leader, isr_size })
     }
 
     /// Skips a nullable string.
@@ -293,11 +323,12 @@ mod tests {
     #[test]
     fn parses_metadata_response_and_detects_truncation() {
         let mut response = vec![0; 4];
-        response.extend([0, 0, 0, 1, 0, 0, 0, 7, 0, 1, b'h', 0, 0, 0x23, 0x84, 0xff, 0xff]);
+        response.extend([0, 0, 0, 1, 0, 0, 0, 7, 0, 3, b':', b':', b'1', 0, 0, 0x23, 0x84, 0xff, 0xff]);
         response.extend([0, 2, b'i', b'd', 0, 0, 0, 7, 0, 0, 0, 2, 0, 3, 0, 1, b't', 0, 0, 0, 0, 1]);
         response.extend([0, 0, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 2, 0, 0, 0, 7, 0, 0, 0, 8, 0, 0, 0, 1, 0, 0, 0, 7]);
         let metadata = connection_returning(&response).metadata(None).expect("the response is complete");
-        assert_eq!(metadata, Metadata { brokers: 1, topics: 2, error: 3, min_isr_size: 1 });
+        let leaders = vec![Some("[::1]:9092".parse().expect("the address is valid"))];
+        assert_eq!(metadata, Metadata { brokers: 1, topics: 2, error: 3, min_isr_size: 1, leaders });
         let truncated = connection_returning(&response[..response.len() - 1]).metadata(None);
         assert!(matches!(truncated, Err(WireError::Truncated { .. })), "{truncated:?}");
     }

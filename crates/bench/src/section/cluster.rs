@@ -6,7 +6,7 @@ use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 use crate::bench::{Bench, MeasureError};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, NODES};
 use crate::plan::{
     CLUSTER_COMMITS, CLUSTER_CREATE, CLUSTER_CREATE_FORWARDED, CLUSTER_FAILOVER, CLUSTER_IDLE, CLUSTER_LATENCY,
     CLUSTER_METADATA, CLUSTER_METADATA_ONE, CLUSTER_PRODUCE, CLUSTER_USED, CLUSTER_WRITE_FAILOVER, REPLICAS,
@@ -51,7 +51,7 @@ pub fn run(bench: &mut Bench) {
 }
 
 fn run_steady_state(bench: &mut Bench, broker: Broker) -> Result<(), MeasureError> {
-    let cluster = Cluster::launch(bench, broker, "cluster")?;
+    let cluster = Cluster::launch(bench, broker, "cluster", NODES)?;
     std::thread::sleep(IDLE_DELAY);
     record_memory(bench, &cluster, CLUSTER_IDLE);
     bench.run_rounds(1, |bench, pass| {
@@ -127,7 +127,7 @@ fn await_topic(nodes: &mut [Connection], name: &str) -> Result<(), MeasureError>
 
 /// Creates topics in batches of 100 and waits until the last one is visible on all nodes. Returns the name of the last
 /// topic.
-fn create_topics(
+pub fn create_topics(
     bench: &Bench,
     cluster: &Cluster,
     prefix: &str,
@@ -212,11 +212,11 @@ fn measure_metadata(bench: &Bench, cluster: &Cluster, topic: Option<&str>) -> Me
 /// Measures failover time by repeatedly killing the active controller, which also leads partitions. Each killed node
 /// restarts and rejoins the ISR before the next kill.
 fn run_failovers(bench: &mut Bench, broker: Broker) -> Result<(), MeasureError> {
-    let mut cluster = Cluster::launch(bench, broker, "failover")?;
+    let mut cluster = Cluster::launch(bench, broker, "failover", NODES)?;
     let partitions = bench.plan.partitions_per_topic;
     let topics = bench.plan.failover_partitions.div_ceil(partitions);
     create_topics(bench, &cluster, FAILOVER_TOPIC_PREFIX, topics, partitions, REPLICAS, None)?;
-    fill(bench, &cluster.target().bootstrap, topics)?;
+    fill(bench, &cluster.target().bootstrap, FAILOVER_TOPIC_PREFIX, topics)?;
     for count in 0..2 * bench.plan.failovers {
         let node_index = cluster.controller()?;
         sync_page_cache();
@@ -225,29 +225,29 @@ fn run_failovers(bench: &mut Bench, broker: Broker) -> Result<(), MeasureError> 
         let (row, recovered_at) = if count % 2 == 0 {
             (CLUSTER_FAILOVER, wait_for_topic_creation(&survivors, &format!("after-{count}")))
         } else {
-            (CLUSTER_WRITE_FAILOVER, fill(bench, &survivors[0].to_string(), topics).map(|()| Instant::now()))
+            let written = fill(bench, &survivors[0].to_string(), FAILOVER_TOPIC_PREFIX, topics);
+            (CLUSTER_WRITE_FAILOVER, written.map(|()| Instant::now()))
         };
         let result = recovered_at.map(|at| vec![(Metric::Failover, at.duration_since(killed_at).as_secs_f64() * 1e3)]);
         bench.record(row, broker, result);
         cluster.restart(bench, node_index)?;
-        await_in_sync(&cluster, topics)?;
+        await_in_sync(&cluster, FAILOVER_TOPIC_PREFIX, topics)?;
     }
     Ok(())
 }
 
 /// Produces one acknowledged record to each of a tenth of every topic's partitions. If all partitions had records, the
 /// failover benchmark would measure fsync time rather than leader election time.
-fn fill(bench: &Bench, bootstrap: &str, topics: u32) -> Result<(), MeasureError> {
+pub fn fill(bench: &Bench, bootstrap: &str, prefix: &str, topics: u32) -> Result<(), MeasureError> {
     let (topics, partitions) = (topics.to_string(), bench.plan.partitions_per_topic.div_ceil(10).to_string());
-    let output =
-        bench.client.probe(&["fill", bootstrap, FAILOVER_TOPIC_PREFIX, &topics, &partitions], CREATE_TIMEOUT)?;
+    let output = bench.client.probe(&["fill", bootstrap, prefix, &topics, &partitions], CREATE_TIMEOUT)?;
     output.complete.then_some(()).ok_or_else(|| MeasureError::Incomplete { line: output.fields.line().to_owned() })
 }
 
 /// Waits until the ISR of every partition contains all replicas.
-fn await_in_sync(cluster: &Cluster, topics: u32) -> Result<(), MeasureError> {
+pub fn await_in_sync(cluster: &Cluster, prefix: &str, topics: u32) -> Result<(), MeasureError> {
     let mut node = cluster.connect_to(0)?;
-    for topic in (0..topics).map(|topic| format!("{FAILOVER_TOPIC_PREFIX}-{topic}")) {
+    for topic in (0..topics).map(|topic| format!("{prefix}-{topic}")) {
         let mut has_full_isr =
             || node.metadata(Some(&topic)).is_ok_and(|response| response.min_isr_size == REPLICAS as i32);
         if !wait_until(PROPAGATION_TIMEOUT, &mut has_full_isr) {
@@ -261,7 +261,7 @@ fn await_in_sync(cluster: &Cluster, topics: u32) -> Result<(), MeasureError> {
 
 /// Returns the time at which a surviving node first creates a topic. Attempts run concurrently on separate connections,
 /// because an earlier attempt may be blocked waiting for the killed node.
-fn wait_for_topic_creation(survivors: &[SocketAddr], prefix: &str) -> Result<Instant, MeasureError> {
+pub fn wait_for_topic_creation(survivors: &[SocketAddr], prefix: &str) -> Result<Instant, MeasureError> {
     let (created, creation_times) = channel();
     for (attempt, address) in (0..MAX_CREATE_ATTEMPTS).zip(survivors.iter().copied().cycle()) {
         let (created, name) = (created.clone(), format!("{prefix}-{attempt}"));
