@@ -81,7 +81,7 @@ macro_rules! with_apis {
         $callback! {
             Produce(ProduceRequest) 3..=13,
             Fetch(FetchRequest) 4..=18,
-            ListOffsets(ListOffsetsRequest) 1..=11,
+            ListOffsets(ListOffsetsRequest) 0..=11,
             Metadata(MetadataRequest) 0..=13,
             OffsetCommit(OffsetCommitRequest) 2..=10,
             OffsetFetch(OffsetFetchRequest) 1..=10,

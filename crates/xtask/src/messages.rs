@@ -39,6 +39,13 @@ const PRIVATE_FIELDS: &[(&str, &str, &str)] = &[
     ("DescribeQuorumResponse", "ReplicaState", "replica_image, with_replica_image: RawBytes, tag 0x4348"),
 ];
 
+/// The messages that keep version 0, which Kafka 4.0 removed (KIP-896), as (message, the field that only this version
+/// has). Debian's Burrow 1.2.1 needs ListOffsets v0.
+const VERSION_0_FIELDS: &[(&str, &str)] = &[
+    ("ListOffsetsRequest", r#"{"name": "MaxNumOffsets", "type": "int32", "versions": "0", "default": "1"}"#),
+    ("ListOffsetsResponse", r#"{"name": "OldStyleOffsets", "type": "[]int64", "versions": "0"}"#),
+];
+
 /// The Maven project that determines the Kafka version. Its dependencies include [`SCHEMA_JARS`].
 const POM: &str = "tests/clients/kafka-tools/pom.xml";
 /// The artifacts that contain schemas in [`SCHEMA_DIR`].
@@ -52,7 +59,13 @@ const VECTOR_FILE: &str = "crates/protocol/tests/integration/message_vectors.txt
 pub fn generate() -> Result<(), Failed> {
     let work = target_dir().join("messages");
     let jars = download_schemas(&work)?;
-    let load = |name: &str| Schema::load(&work.join(SCHEMA_DIR).join(format!("{name}.json")));
+    let load = |name: &str| {
+        let mut schema = Schema::load(&work.join(SCHEMA_DIR).join(format!("{name}.json")))?;
+        for (_, field) in VERSION_0_FIELDS.iter().filter(|(message, _)| *message == name) {
+            schema.restore_version_0(field).map_err(|e| Failed(format!("cannot parse {field}: {e}")))?;
+        }
+        Ok::<_, Failed>(schema)
+    };
     let mut files = Vec::new();
     for api in APIS.split_whitespace() {
         let (request, mut response) = (load(&format!("{api}Request"))?, load(&format!("{api}Response"))?);

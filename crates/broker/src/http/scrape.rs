@@ -172,7 +172,7 @@ fn render_chronik_metrics(broker: &MonitoredBroker, snapshot: &Snapshot) -> Stri
         "Number of open transactions in the cluster",
         image.transaction_deadlines().count() as u64,
     );
-    let age_ms = image.oldest_transaction_start_ms().map_or(0, |start_ms| broker.env.clock.wall_ms() - start_ms);
+    let age_ms = image.oldest_transaction_start_ms().map_or(0, |start_ms| broker.env.clock.latest_wall_ms() - start_ms);
     gauge(
         "oldest_transaction_age_seconds",
         "Age of the oldest open transaction in the cluster, or 0 if none is open",

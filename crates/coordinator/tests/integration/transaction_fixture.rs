@@ -105,8 +105,9 @@ impl Cluster {
     pub fn advance(&mut self, elapsed_ms: i64) -> usize {
         self.now_ms += elapsed_ms;
         let mut entries = 0;
-        while transaction::next_timer_ms(self.image(), &self.settings).is_some_and(|due_ms| due_ms <= self.now_ms) {
-            let records = transaction::tick(&mut self.controller, &self.settings, self.now_ms);
+        let now = transaction::TimeBounds { earliest_ms: self.now_ms, latest_ms: self.now_ms };
+        while transaction::next_timer_delay_ms(self.image(), &self.settings, now) == Some(0) {
+            let records = transaction::tick(&mut self.controller, &self.settings, now);
             assert!(!records.is_empty(), "a timer is due");
             self.replicate(&records);
             entries += 1;

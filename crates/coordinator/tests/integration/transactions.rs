@@ -257,6 +257,13 @@ fn kafka_20716_lost_marker_gets_the_retained_outcome_only_if_it_is_unambiguous()
 }
 
 #[test]
+fn transaction_is_aborted_if_the_clock_goes_back_by_more_than_its_timeout() {
+    let (mut cluster, _) = open_at(0);
+    assert_eq!((cluster.advance(-i64::from(TIMEOUT_MS)), cluster.state("x").state_name()), (0, "Ongoing"));
+    assert_eq!((cluster.advance(-1), cluster.state("x").state_name()), (1, "PrepareAbort"));
+}
+
+#[test]
 fn timeouts_and_administrators_abort_and_fence() {
     let (mut cluster, producer) = open_at(0);
     assert_eq!(cluster.image().oldest_transaction_start_ms(), Some(cluster.now_ms));

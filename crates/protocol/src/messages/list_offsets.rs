@@ -5,7 +5,7 @@ use crate::codec::{api, message};
 api!(2, ListOffsetsRequest, ListOffsetsResponse);
 
 message! {
-    ListOffsetsRequest in list_offsets_request, versions 1..=11, flexible from 6;
+    ListOffsetsRequest in list_offsets_request, versions 0..=11, flexible from 6;
     ListOffsetsRequest {
         replica_id, with_replica_id: BrokerId;
         isolation_level, with_isolation_level: i8, versions [2..];
@@ -20,11 +20,12 @@ message! {
         partition_index, with_partition_index: i32;
         current_leader_epoch, with_current_leader_epoch: i32 = -1, versions [4..] ignorable;
         timestamp, with_timestamp: i64;
+        max_num_offsets, with_max_num_offsets: i32 = 1, versions [0..=0];
     }
 }
 
 message! {
-    ListOffsetsResponse in list_offsets_response, versions 1..=11, flexible from 6;
+    ListOffsetsResponse in list_offsets_response, versions 0..=11, flexible from 6;
     ListOffsetsResponse {
         throttle_time_ms, with_throttle_time_ms: i32, versions [2..] ignorable;
         topics, with_topics: Vec<ListOffsetsTopicResponse>;
@@ -36,8 +37,9 @@ message! {
     ListOffsetsPartitionResponse {
         partition_index, with_partition_index: i32;
         error_code, with_error_code: i16;
-        timestamp, with_timestamp: i64 = -1;
-        offset, with_offset: i64 = -1;
+        timestamp, with_timestamp: i64 = -1, versions [1..];
+        offset, with_offset: i64 = -1, versions [1..];
         leader_epoch, with_leader_epoch: i32 = -1, versions [4..];
+        old_style_offsets, with_old_style_offsets: Vec<i64>, versions [0..=0];
     }
 }

@@ -15,8 +15,8 @@ use chronik_protocol::{Decodable, Encodable, ProtoError, with_all_messages};
 
 use crate::records_support::from_hex;
 
-/// The tagged fields that only Chronik has.
-const PRIVATE_FIELDS: [&str; 2] = [".cleanoffset", ".replicaimage"];
+/// The fields that Kafka 4 lacks: Chronik's tagged fields, and those of ListOffsets v0.
+const PRIVATE_FIELDS: [&str; 4] = [".cleanoffset", ".replicaimage", ".maxnumoffsets", ".oldstyleoffsets"];
 
 /// A message type, with a decoder that does not depend on the type.
 struct MessageType {
@@ -114,8 +114,21 @@ fn messages_have_the_same_versions_as_in_kafka() {
         let name = known.name;
         (known.versions.min..=known.versions.max).map(move |version| (name, version))
     };
-    let recorded: BTreeSet<_> = vectors().map(|vector| (vector.message_type.name, vector.version)).collect();
+    let mut recorded: BTreeSet<_> = vectors().map(|vector| (vector.message_type.name, vector.version)).collect();
+    recorded.extend([("ListOffsetsRequest", 0), ("ListOffsetsResponse", 0)]);
     assert_eq!(TYPES.iter().flat_map(versions).collect::<BTreeSet<_>>(), recorded);
+}
+
+#[test]
+fn list_offsets_version_0_has_the_layout_of_kafka_3() {
+    for (name, hex, field) in [
+        ("ListOffsetsRequest", "ffffffff000000010001740000000100000002fffffffffffffffe00000005", "max_num_offsets: 5"),
+        ("ListOffsetsResponse", "0000000100017400000001000000020000000000010000000000000007", "old_style_offsets: [7]"),
+    ] {
+        let message = (message_type(name).decode)(&mut from_hex(hex), 0).expect("the message should decode");
+        assert!(format!("{message:?}").contains(field), "{message:?}");
+        assert_eq!(message.to_bytes(0), Ok(from_hex(hex)));
+    }
 }
 
 #[test]

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use chronik_coordinator::transaction::{self, TransactionSettings};
+use chronik_coordinator::transaction::{self, TimeBounds, TransactionSettings};
 use chronik_env::Env;
 use chronik_env::net::BoxFuture;
 use chronik_metadata::cluster_time::{ClockReport, ClockReports, ClusterTime};
@@ -277,7 +277,8 @@ impl ActiveController {
         if !self.env.clock.is_synchronized() {
             return Vec::new();
         }
-        let records = transaction::tick(&mut self.controller, &self.transactions, self.env.clock.wall_ms());
+        let now = self.time_bounds();
+        let records = transaction::tick(&mut self.controller, &self.transactions, now);
         for record in &records {
             if let Record::EndTransaction(end) = record {
                 tracing::info!(transactional_id = ?end.transactional_id, "aborting a transaction that has exceeded its timeout");
@@ -286,13 +287,18 @@ impl ActiveController {
         records
     }
 
+    fn time_bounds(&self) -> TimeBounds {
+        TimeBounds { earliest_ms: self.env.clock.wall_ms(), latest_ms: self.env.clock.latest_wall_ms() }
+    }
+
     /// Moves the next tick forward to the first transaction timer.
     fn schedule_transaction_timers(&mut self) {
-        let Some(due_ms) = transaction::next_timer_ms(self.controller.pending_image(), &self.transactions) else {
+        let (image, now) = (self.controller.pending_image(), self.time_bounds());
+        let Some(delay_ms) = transaction::next_timer_delay_ms(image, &self.transactions, now) else {
             return;
         };
         let delay_ms = match self.env.clock.is_synchronized() {
-            true => due_ms.saturating_sub(self.env.clock.wall_ms()).clamp(0, MAX_TRANSACTION_TICK_DELAY_MS),
+            true => delay_ms.min(MAX_TRANSACTION_TICK_DELAY_MS),
             false => MAX_TRANSACTION_TICK_DELAY_MS,
         };
         let tick_ms = self.env.clock.monotonic_ms() + delay_ms as u64;

@@ -82,6 +82,18 @@ impl Schema {
         schema.valid_versions.max -= i16::from(schema.latest_version_unstable);
         Ok(schema)
     }
+
+    /// Makes version 0 valid, and adds the field with the JSON definition `field` to the innermost struct.
+    pub fn restore_version_0(&mut self, field: &str) -> serde_json::Result<()> {
+        fn add(fields: &mut Vec<Field>, added: Field) {
+            match fields.iter_mut().find_map(|field| field.fields.as_mut()) {
+                Some(inner) => add(inner, added),
+                None => fields.push(added),
+            }
+        }
+        self.valid_versions.min = 0;
+        serde_json::from_str(field).map(|field| add(&mut self.fields, field))
+    }
 }
 
 impl Versions {

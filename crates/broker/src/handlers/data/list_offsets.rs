@@ -79,6 +79,8 @@ async fn handle(cx: &Context<'_>, request: ListOffsetsRequest) -> ListOffsetsRes
                 _ => look_up(cx, &image, &topic.name, partition, bound, &mut leadership).await,
             };
             let response =
+                if cx.version() == 0 { response.map(|found| to_version_0(&found, partition)) } else { response };
+            let response =
                 response.unwrap_or_else(|e| ListOffsetsPartitionResponse::default().with_error_code(e.code()));
             let epoch = if cx.version() >= FIRST_WITH_LEADER_EPOCH { response.leader_epoch } else { -1 };
             partitions.push(response.with_partition_index(index).with_leader_epoch(epoch));
@@ -86,6 +88,12 @@ async fn handle(cx: &Context<'_>, request: ListOffsetsRequest) -> ListOffsetsRes
         topics.push(ListOffsetsTopicResponse::default().with_name(topic.name.clone()).with_partitions(partitions));
     }
     ListOffsetsResponse::default().with_topics(topics)
+}
+
+/// Returns a result in the form of version 0, which is a list of offsets. The list has at most one.
+fn to_version_0(found: &ListOffsetsPartitionResponse, request: &ListOffsetsPartition) -> ListOffsetsPartitionResponse {
+    let offset = Some(found.offset).filter(|offset| *offset >= 0 && request.max_num_offsets > 0);
+    ListOffsetsPartitionResponse::default().with_old_style_offsets(offset.into_iter().collect())
 }
 
 async fn look_up(

@@ -11,7 +11,7 @@ use chronik_metadata::Image;
 
 use self::producer::TransferProducer;
 use super::{Client, RunContext, topics};
-use crate::plan::{FaultKind, Workload};
+use crate::plan::Workload;
 
 const TOPIC: &str = "transfers";
 const PARTITIONS: i32 = 2;
@@ -51,18 +51,8 @@ pub async fn audit(run: &RunContext) {
     let run = RunContext { topic: TOPIC, ..run.clone() };
     let mut last = TransferProducer::new(&run, "last-payer", run.below(2) == 0);
     last.commit_one().await;
-    let controller_epoch = newest_image(&run).epoch();
     last.abandon_one().await;
-    run.eventually(async || {
-        let image = newest_image(&run);
-        // The timeout is late if the controller's clock goes back, or if a controller with an earlier clock takes over.
-        let may_be_late = run.plan.kinds.contains(&FaultKind::WrongClock) || image.epoch() != controller_epoch;
-        if may_be_late && image.oldest_transaction_start_ms().is_some() {
-            last.initialize(false).await;
-        }
-        check_finished(&image)
-    })
-    .await;
+    run.eventually(async || check_finished(&newest_image(&run))).await;
     for id in IDS {
         TransferProducer::new(&run, id, true).fetch_committed_offset().await;
     }

@@ -50,7 +50,7 @@ impl Peer {
     async fn send(&mut self, node: usize, request_type: PeerRequestType, body: Bytes) -> bool {
         let mut stream = match self.streams[node].take() {
             Some(stream) => stream,
-            None => self.brokers.dial(node, PORT).await,
+            None => wait_for(&self.brokers, "the node accepts a connection", self.brokers.dial(node, PORT)).await,
         };
         let cluster_id = self.cluster_id.clone();
         let request = PeerRequest { correlation_id: 1, cluster_id, request_type, link: 1, connection: 1, body };
