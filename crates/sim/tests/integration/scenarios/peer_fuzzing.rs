@@ -50,7 +50,11 @@ impl Peer {
     async fn send(&mut self, node: usize, request_type: PeerRequestType, body: Bytes) -> bool {
         let mut stream = match self.streams[node].take() {
             Some(stream) => stream,
-            None => wait_for(&self.brokers, "the node accepts a connection", self.brokers.dial(node, PORT)).await,
+            // A node exits if a request has removed it from the cluster.
+            None => match timeout(Duration::from_secs(5), self.brokers.dial(node, PORT)).await {
+                Ok(stream) => stream,
+                Err(_) => return false,
+            },
         };
         let cluster_id = self.cluster_id.clone();
         let request = PeerRequest { correlation_id: 1, cluster_id, request_type, link: 1, connection: 1, body };
@@ -79,7 +83,7 @@ fn fuzz(script: impl AsyncFn(&mut Peer, usize) + Copy + 'static) {
     });
     for seed in env_number("CHRONIK_FUZZ_SEED").map_or(0..bounded(SEEDS), |seed| seed..seed + 1) {
         PANICS.set(0);
-        run_cluster(async move |brokers, [controller, ..]| {
+        let trace = run_cluster(async move |brokers, [controller, ..]| {
             create_replicated_topic(&brokers, &[0, 1, 2]).await;
             let image = brokers.with_cluster(move |cluster| cluster.controllers()()[controller].image()).await;
             let topic_id = image.topic("t").expect("the topic should exist").id;
@@ -94,6 +98,9 @@ fn fuzz(script: impl AsyncFn(&mut Peer, usize) + Copy + 'static) {
             assert!(logs.iter().all(|node| !node.log().has_failed()), "a metadata log failed with seed {seed}");
         });
         assert_eq!(PANICS.get(), 0, "a node panicked with seed {seed}");
+        let exit =
+            trace.iter().find(|line| line.contains(" exits: ") && !line.contains("was removed from the cluster"));
+        assert_eq!(exit, None, "a node exited with seed {seed}");
     }
 }
 
