@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from system.clients import adapters
-from system.clients.target import Target
+from system.clients.target import LIBRARIES, Target
 from system.harness.cluster import Cluster
 from system.harness.programs import CLIENTS, require
 
@@ -64,7 +64,7 @@ def client(target: Target) -> Iterator[adapters.Client]:
     """The adapter of the client under test. The tests of a tool prepare their data with confluent-kafka."""
     if target.name == "kcat":
         require("kcat")
-    adapter = adapters.load(target.name if target.name in CLIENTS else "confluent")
+    adapter = adapters.load(target.name if target.name in (*LIBRARIES, "kcat") else "confluent")
     with contextlib.closing(adapter(target.bootstrap)) as connected:
         yield connected
 

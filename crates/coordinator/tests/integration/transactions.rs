@@ -121,13 +121,13 @@ fn kafka_14884_and_15449_nothing_joins_an_aborted_transaction() {
 #[test]
 fn kafka_18575_19446_and_18227_markers_separate_transactions_that_overlap() {
     let (mut cluster, producer) = open_at(0);
-    cluster.ok(end("x", producer, true, V1));
+    let second = cluster.ok(end("x", producer, true, V2));
     let offset = cluster.image().offset();
-    cluster.ok(add("x", producer, 0));
-    let next = cluster.ok(end("x", producer, false, V2));
-    cluster.ok(add("x", next, 0));
-    assert_eq!(due(&cluster, producer, -1), [(0, 0, true), (1, 1, false)]);
-    assert_eq!((due(&cluster, producer, 0), due(&cluster, producer, 1)), (vec![(1, 1, false)], vec![]));
+    cluster.ok(add("x", second, 0));
+    let third = cluster.ok(end("x", second, false, V2));
+    cluster.ok(add("x", third, 0));
+    assert_eq!(due(&cluster, producer, -1), [(1, 0, true), (2, 1, false)]);
+    assert_eq!((due(&cluster, producer, 0), due(&cluster, producer, 1)), (vec![(2, 1, false)], vec![]));
     assert!(cluster.image().ended_transactions_after(offset).map(|ended| ended.sequence).eq([1]));
     assert!(is_after(0, i32::MAX) && !is_after(i32::MAX, 0));
 }

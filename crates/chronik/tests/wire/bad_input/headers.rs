@@ -41,7 +41,7 @@ fn keys_and_versions() -> Vec<Case> {
         (PRODUCE, -1),
         (FETCH, 3),
         (FETCH, 99),
-        (LIST_OFFSETS, 0),
+        (LIST_OFFSETS, -1),
         (METADATA, 14),
         (METADATA, i16::MIN),
         (CREATE_TOPICS, 1),

@@ -15,7 +15,7 @@ use crate::protocol::client::*;
 const ADVERTISED: [(i16, i16, i16); 22] = [
     (PRODUCE, 0, 13),
     (FETCH, 4, 18),
-    (LIST_OFFSETS, 1, 11),
+    (LIST_OFFSETS, 0, 11),
     (METADATA, 0, 13),
     (OFFSET_COMMIT, 2, 10),
     (OFFSET_FETCH, 1, 10),
@@ -55,7 +55,12 @@ fn api_versions_lists_the_supported_ranges() {
                 .find(|k| k.0 == row.0)
                 .unwrap_or_else(|| panic!("key {} is not advertised", row.0));
             if broker.is_apache_kafka() {
-                assert!(range.1 <= row.1 && range.2 >= row.2, "key {}: {range:?}", row.0);
+                // Kafka 4 has removed ListOffsets v0.
+                assert!(
+                    range.1 <= row.1.max((row.0 == LIST_OFFSETS).into()) && range.2 >= row.2,
+                    "key {}: {range:?}",
+                    row.0
+                );
             } else {
                 assert_eq!(*range, row);
             }
@@ -73,7 +78,11 @@ fn every_advertised_version_gets_a_valid_response() {
     await_coordinator(&mut conn, name);
     let mut failures = Vec::new();
     for (api, first, last) in ADVERTISED {
-        let first = if api == PRODUCE { 3 } else { first };
+        let first = match api {
+            PRODUCE => 3,
+            LIST_OFFSETS if broker.is_apache_kafka() => 1,
+            _ => first,
+        };
         for version in first..=last {
             let result = connect(&broker).call(api, version, &typical_request(api, version, name, id));
             let codes = result.and_then(|response| Ok(responses::error_codes(api, version, &response)?));

@@ -192,7 +192,7 @@ pub fn list_offsets(version: i16, isolation: i8, topic: &str, partitions: &[(i32
     let e = e.arr(1).str(topic).each(partitions, |e, (index, epoch, timestamp)| {
         let e = e.i32(*index);
         let e = if version >= 4 { e.i32(*epoch) } else { e };
-        e.i64(*timestamp).end()
+        if version == 0 { e.i64(*timestamp).i32(1) } else { e.i64(*timestamp).end() }
     });
     let e = e.end();
     let e = if version >= 10 { e.i32(10_000) } else { e };

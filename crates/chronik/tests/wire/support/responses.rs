@@ -207,7 +207,11 @@ pub fn list_offsets(version: i16, body: &[u8]) -> Parsed<Vec<ListedOffset>> {
             d.str()?;
             let rows = d.each(|d| {
                 d.i32()?;
-                let row = ListedOffset { error: d.i16()?, timestamp: d.i64()?, offset: d.i64()? };
+                let error = d.i16()?;
+                let row = match version {
+                    0 => ListedOffset { error, timestamp: -1, offset: d.each(|d| d.i64())?.pop().unwrap_or(-1) },
+                    _ => ListedOffset { error, timestamp: d.i64()?, offset: d.i64()? },
+                };
                 if version >= 4 {
                     d.i32()?;
                 }
