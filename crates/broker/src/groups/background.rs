@@ -19,6 +19,7 @@ use crate::time_slice::TimeSlice;
 
 /// The time in milliseconds after which a group retries a computation that failed or exceeded its owner's budget.
 const ASSIGNMENT_RETRY_BACKOFF_MS: i64 = 10_000;
+const CATCH_UP_RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 impl Groups {
     /// Spawns the task that loads groups, runs their timers and expires offsets. When the broker stops, the task
@@ -32,6 +33,7 @@ impl Groups {
                 () = groups.run_timers() => {}
                 () = groups.run_loading() => {}
                 () = groups.run_expiration() => {}
+                () = groups.resolve_uncertain_writes() => {}
             }
             groups.all_loaded().iter().for_each(|loaded| groups.resign(loaded));
         }));
@@ -56,6 +58,18 @@ impl Groups {
         loop {
             self.brokers_changed.notified().await;
             self.apply_image(&self.controller.image()).await;
+        }
+    }
+
+    /// Lets the groups whose writes had an unknown outcome be loaded again, once the local image is current.
+    async fn resolve_uncertain_writes(&self) {
+        let mut uncertain = self.uncertain_writes.subscribe();
+        while let Ok(resolved) = uncertain.wait_for(|writes| !writes.is_empty()).await.map(|writes| writes.clone()) {
+            while self.controller.catch_up().await.is_err() {
+                tokio::time::sleep(CATCH_UP_RETRY_BACKOFF).await;
+            }
+            self.uncertain_writes.send_modify(|writes| writes.retain(|id, count| resolved.get(id) != Some(count)));
+            self.brokers_changed.notify_one();
         }
     }
 

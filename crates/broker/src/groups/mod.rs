@@ -58,6 +58,9 @@ pub(crate) struct Groups {
     offsets_budget: Arc<Budget>,
     next_worker: AtomicUsize,
     brokers_changed: Notify,
+    /// The groups with writes that may be committed but missing from the local image, each with the number of those
+    /// writes. Such a group is not loaded, because its next write would be based on outdated state.
+    uncertain_writes: watch::Sender<BTreeMap<String, u64>>,
     /// Held while a step of an assignment computation runs on a blocking thread.
     assignment_lock: tokio::sync::Mutex<()>,
     /// The locks that let only one step of each owner wait for `assignment_lock`.
@@ -207,6 +210,7 @@ impl Groups {
             loaded: Mutex::default(),
             next_worker: AtomicUsize::new(0),
             brokers_changed: Notify::new(),
+            uncertain_writes: watch::Sender::default(),
             assignment_lock: Default::default(),
             owner_assignment_locks: Mutex::default(),
             timers: Mutex::default(),
@@ -331,8 +335,9 @@ impl Groups {
         if let Some(loaded) = all.get(group_id) {
             return Ok(loaded.clone());
         }
+        let is_uncertain = self.uncertain_writes.borrow().contains_key(group_id);
         let image = self.controller.image();
-        if !self.is_coordinator(&image, group_id) {
+        if is_uncertain || !self.is_coordinator(&image, group_id) {
             return Err(LoadGroupError::NotCoordinator);
         }
         let stored = image.group(group_id);

@@ -112,6 +112,9 @@ async fn write(groups: &Groups, group_id: &str, since: Offset, request: Request)
         Ok(Response::StoreGroup(result) | Response::StoreConsumerGroup(result)) => result,
         Ok(other) => unreachable!("internal error: wrong response type for a group state update: {other:?}"),
         Err(e) => {
+            if matches!(e, SubmitError::OutcomeUnknown) {
+                groups.uncertain_writes.send_modify(|writes| *writes.entry(group_id.to_owned()).or_default() += 1);
+            }
             log_limited!(
                 groups.env.log_limiter,
                 warn,

@@ -65,6 +65,28 @@ async fn group_of(brokers: &Brokers, node: usize) -> &'static str {
     GROUPS.into_iter().find(is_coordinated).expect("each broker should coordinate one of the groups")
 }
 
+/// The coordinator's image still has the member that left. A write that was based on that image could lower the
+/// generation, because the first write may be committed later.
+#[test]
+fn group_is_not_reloaded_while_the_outcome_of_its_last_write_is_unknown() {
+    run_cluster(async |brokers, [coordinator, second, third]| {
+        let group = group_of(&brokers, coordinator).await;
+        let mut member = Member::new(brokers.connect(coordinator).await, group).into_sole_member("all").await;
+        brokers.with_cluster(move |cluster| [second, third].map(|node| cluster.pause(node))).await;
+        member.leave().await;
+        let has_failed = |cluster: &mut Cluster| !cluster.trace().last(1, "failed to write the group state").is_empty();
+        wait_for(&brokers, "the write fails", async { while !brokers.with_cluster(has_failed).await {} }).await;
+        assert_eq!(member.heartbeat().await, NOT_COORDINATOR);
+        brokers.with_cluster(move |cluster| [second, third].map(|node| cluster.resume(node))).await;
+        let is_loaded = async {
+            while member.heartbeat().await == NOT_COORDINATOR {
+                sleep(Duration::from_millis(50)).await;
+            }
+        };
+        wait_for(&brokers, "the group is loaded again", is_loaded).await;
+    });
+}
+
 /// The follower has the last record, but the leader crashes before the follower learns that it is committed.
 #[test]
 fn new_leader_withholds_offsets_until_its_high_watermark_is_current() {
