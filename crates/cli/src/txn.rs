@@ -102,6 +102,16 @@ async fn describe(client: &mut Client, ids: &[String]) -> Result<Report, ClientE
 async fn abort(client: &mut Client, ids: &[String]) -> Report {
     let mut report = Report::new(&["transactional_id", "previous_state", "result"]);
     for id in ids {
+        if let Ok(state) = client.describe_transaction(id).await.map(|described| described.state)
+            && state.starts_with("Prepare")
+        {
+            let reason = format!(
+                "the transaction has already ended ({state}) and waits for its markers; `chronik txn describe` lists \
+                 the partitions, and `chronik cluster status` shows why they are unavailable"
+            );
+            report.add_failure(vec![json!(id)], &reason);
+            continue;
+        }
         match client.fence_producer(id).await {
             Ok(before) => report.add_row(vec![json!(id), json!(before.state), json!("fenced")]),
             Err(ClientError::Api(e)) => report.add_api_error(vec![json!(id)], &e),

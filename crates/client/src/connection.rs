@@ -22,8 +22,8 @@ pub enum CallError {
     Io(#[from] io::Error),
     /// The broker closed the connection instead of responding.
     #[error(
-        "the broker closed the connection, possibly because it requires authentication; check the broker's log for \
-         the reason"
+        "the broker closed the connection, possibly because it requires authentication or has lost contact with \
+         the cluster; check the broker's log for the reason"
     )]
     Closed,
     /// The request cannot be encoded in the chosen API version.

@@ -288,6 +288,8 @@ impl Plan {
             ("log.cleaner.dedupe.buffer.size", "1048576".to_owned()),
         ];
         let mut workloads = choose(rng, &WORKLOADS, 3);
+        // Transactions have the most states, so they run more often than the other workloads.
+        workloads.extend((seed % 2 == 1).then_some(Workload::Transactions));
         workloads.extend(kinds.contains(&CorruptReplicas).then_some(Workload::UncleanElections));
         // A drain can leave too few voters to tolerate a node that is down or has lost data.
         workloads

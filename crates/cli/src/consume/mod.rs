@@ -52,7 +52,8 @@ pub struct Args {
     /// Exit after this many records
     #[arg(short = 'c', long)]
     count: Option<u64>,
-    /// Exit after reading up to the end offsets that the partitions had when they were assigned to this consumer
+    /// Exit after reading up to the end offsets that the partitions had when they were assigned to this consumer.
+    /// With read_committed, a partition ends before its first open transaction
     #[arg(short = 'e', long)]
     exit_at_end: bool,
     /// Exit if no record arrives for this duration

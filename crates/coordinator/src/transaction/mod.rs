@@ -18,7 +18,7 @@ use chronik_metadata::{Controller, Decision, Image, Record, Response};
 
 pub use self::extend::can_extend;
 pub use self::markers::{Marker, Resolution, due_markers, is_after, resolve_unexplained, verify};
-pub use self::timers::{TimeBounds, next_timer_delay_ms, tick};
+pub use self::timers::{Now, Timers};
 
 /// The limits and timeouts of the transaction coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -19,6 +19,8 @@ pub struct Cluster {
     pub config: ControllerConfig,
     pub settings: TransactionSettings,
     pub now_ms: i64,
+    monotonic_ms: u64,
+    timers: transaction::Timers,
     follower: Image,
 }
 
@@ -37,6 +39,8 @@ impl Cluster {
             controller: Controller::new(1, LeaderEpoch(1), Image::default(), ControllerConfig::default()),
             config: ControllerConfig::default(),
             settings: TransactionSettings::default(),
+            monotonic_ms: 0,
+            timers: transaction::Timers::default(),
             now_ms: 1_000,
             follower: Image::default(),
         };
@@ -105,12 +109,14 @@ impl Cluster {
     pub fn advance(&mut self, elapsed_ms: i64) -> usize {
         self.now_ms += elapsed_ms;
         let mut entries = 0;
-        let now = transaction::TimeBounds { earliest_ms: self.now_ms, latest_ms: self.now_ms };
-        while transaction::next_timer_delay_ms(self.image(), &self.settings, now) == Some(0) {
-            let records = transaction::tick(&mut self.controller, &self.settings, now);
-            assert!(!records.is_empty(), "a timer is due");
-            self.replicate(&records);
-            entries += 1;
+        self.monotonic_ms += elapsed_ms.unsigned_abs();
+        let now = transaction::Now { wall_ms: self.now_ms, monotonic_ms: self.monotonic_ms };
+        while self.timers.next_delay_ms(self.image(), &self.settings, now) == Some(0) {
+            let records = self.timers.tick(&mut self.controller, &self.settings, now);
+            if !records.is_empty() {
+                self.replicate(&records);
+                entries += 1;
+            }
         }
         entries
     }

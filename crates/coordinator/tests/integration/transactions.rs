@@ -257,10 +257,11 @@ fn kafka_20716_lost_marker_gets_the_retained_outcome_only_if_it_is_unambiguous()
 }
 
 #[test]
-fn transaction_is_aborted_if_the_clock_goes_back_by_more_than_its_timeout() {
+fn transaction_times_out_neither_early_nor_late_if_the_clock_goes_back() {
     let (mut cluster, _) = open_at(0);
-    assert_eq!((cluster.advance(-i64::from(TIMEOUT_MS)), cluster.state("x").state_name()), (0, "Ongoing"));
-    assert_eq!((cluster.advance(-1), cluster.state("x").state_name()), (1, "PrepareAbort"));
+    cluster.now_ms -= 3_600_000;
+    assert_eq!((cluster.advance(0), cluster.advance(i64::from(TIMEOUT_MS) - 1)), (0, 0));
+    assert_eq!((cluster.advance(2_000), cluster.state("x").state_name()), (1, "PrepareAbort"));
 }
 
 #[test]

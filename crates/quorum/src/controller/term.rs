@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use chronik_coordinator::transaction::{self, TimeBounds, TransactionSettings};
+use chronik_coordinator::transaction::{self, Now, Timers, TransactionSettings};
 use chronik_env::Env;
 use chronik_env::net::BoxFuture;
 use chronik_metadata::cluster_time::{ClockReport, ClockReports, ClusterTime};
@@ -19,6 +19,7 @@ use chronik_metadata::controller::{Controller, Decision, TickResult};
 use chronik_metadata::feature_level::{Feature, FeatureLevelError};
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::{Activate, BrokerHeartbeat};
+use chronik_metadata::request::{InitProducer, TransactionOperation, Transactions};
 use chronik_metadata::{Image, Record, Request, Response, entry};
 use chronik_protocol::types::{LeaderEpoch, Offset};
 use tokio::sync::oneshot;
@@ -42,7 +43,7 @@ const UNRESPONSIVE_TIMEOUT_MS: u64 = 1_500;
 
 /// The maximum time in milliseconds between two checks of the transaction timers, which follow the wall clock and can
 /// therefore become due early.
-const MAX_TRANSACTION_TICK_DELAY_MS: i64 = 10_000;
+const MAX_TRANSACTION_TICK_DELAY_MS: u64 = 10_000;
 
 type CommitResult = Result<(), NotCommitted>;
 
@@ -69,6 +70,7 @@ pub(crate) struct ActiveController {
     epoch: LeaderEpoch,
     controller: Controller,
     transactions: TransactionSettings,
+    transaction_timers: Timers,
     clocks: ClockReports,
     in_flight: Option<InFlightProposal>,
     /// The metadata log entries collected for the next write to the log.
@@ -97,6 +99,7 @@ impl ActiveController {
         ActiveController {
             controller: Controller::new(env.random.next_u64(), epoch, image, options.rules.clone()),
             transactions: options.transactions.clone(),
+            transaction_timers: Timers::default(),
             clocks: ClockReports::new(env.clock.monotonic_ms()),
             next_tick_ms: Some(env.clock.monotonic_ms()),
             env,
@@ -163,6 +166,7 @@ impl ActiveController {
             Request::Transactions(batch) => {
                 let now_ms = self.env.clock.latest_wall_ms();
                 let decision = transaction::handle(&mut self.controller, &self.transactions, now_ms, &batch);
+                self.log_forced_aborts(&batch, &decision.records);
                 self.schedule_transaction_timers();
                 decision
             }
@@ -272,13 +276,28 @@ impl ActiveController {
         self.push(records);
     }
 
+    /// Logs the transactions that `batch` has aborted without a request of their producer.
+    fn log_forced_aborts(&self, batch: &Transactions, records: &[Record]) {
+        for operation in &batch.operations {
+            let (TransactionOperation::Init(InitProducer { transactional_id, .. })
+            | TransactionOperation::Abort { transactional_id, .. }) = operation
+            else {
+                continue;
+            };
+            let is_abort = |record: &Record| matches!(record, Record::EndTransaction(end) if !end.is_committed && end.transactional_id == *transactional_id);
+            if records.iter().any(is_abort) && self.env.log_limiter.admit(transactional_id).is_some() {
+                tracing::info!(?transactional_id, "aborting a transaction for an administrator or a new producer");
+            }
+        }
+    }
+
     /// Returns the records that abort timed-out transactions and remove expired transactional IDs.
     fn run_transaction_timers(&mut self) -> Vec<Record> {
         if !self.env.clock.is_synchronized() {
             return Vec::new();
         }
-        let now = self.time_bounds();
-        let records = transaction::tick(&mut self.controller, &self.transactions, now);
+        let now = self.now();
+        let records = self.transaction_timers.tick(&mut self.controller, &self.transactions, now);
         for record in &records {
             if let Record::EndTransaction(end) = record {
                 tracing::info!(transactional_id = ?end.transactional_id, "aborting a transaction that has exceeded its timeout");
@@ -287,21 +306,21 @@ impl ActiveController {
         records
     }
 
-    fn time_bounds(&self) -> TimeBounds {
-        TimeBounds { earliest_ms: self.env.clock.wall_ms(), latest_ms: self.env.clock.latest_wall_ms() }
+    fn now(&self) -> Now {
+        Now { wall_ms: self.env.clock.wall_ms(), monotonic_ms: self.env.clock.monotonic_ms() }
     }
 
     /// Moves the next tick forward to the first transaction timer.
     fn schedule_transaction_timers(&mut self) {
-        let (image, now) = (self.controller.pending_image(), self.time_bounds());
-        let Some(delay_ms) = transaction::next_timer_delay_ms(image, &self.transactions, now) else {
+        let (image, now) = (self.controller.pending_image(), self.now());
+        let Some(delay_ms) = self.transaction_timers.next_delay_ms(image, &self.transactions, now) else {
             return;
         };
         let delay_ms = match self.env.clock.is_synchronized() {
             true => delay_ms.min(MAX_TRANSACTION_TICK_DELAY_MS),
             false => MAX_TRANSACTION_TICK_DELAY_MS,
         };
-        let tick_ms = self.env.clock.monotonic_ms() + delay_ms as u64;
+        let tick_ms = now.monotonic_ms + delay_ms;
         self.next_tick_ms = Some(self.next_tick_ms.map_or(tick_ms, |next_ms| next_ms.min(tick_ms)));
     }
 

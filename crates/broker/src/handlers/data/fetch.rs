@@ -409,6 +409,8 @@ async fn read_pending<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: &F
         result.records.add(read.data.records.as_ref().map_or(0, Bytes::len));
         result.urgent |= read.data.error_code != 0
             || read.is_diverging()
+            // Waiting for more of these records would mean encoding them again after every metadata change.
+            || (result.derived.last() == Some(&position) && read.data.records.as_ref().is_some_and(|r| !r.is_empty()))
             || read.data.preferred_read_replica.0 >= 0
             // Without a session, the last high watermark sent to the follower is unknown, so a change cannot be
             // detected.

@@ -56,12 +56,16 @@ impl SystemPartition {
     /// none. With `at_least_one`, the first record is returned even if it is larger.
     pub fn read(&self, from: Offset, max_bytes: usize, at_least_one: bool) -> Bytes {
         let mut records = Vec::new();
-        self.for_each_record(&mut |offset, source| records.extend((offset >= from.0).then_some((offset, source))));
-        if records.len() > MAX_RECORDS_PER_READ {
-            records.select_nth_unstable_by_key(MAX_RECORDS_PER_READ, offset_of);
-            records.truncate(MAX_RECORDS_PER_READ);
-        }
+        self.for_each_record(&mut |offset, source| {
+            records.extend((offset >= from.0).then_some((offset, source)));
+            // Dropping the later half keeps the memory independent of the number of keys.
+            if records.len() == 2 * MAX_RECORDS_PER_READ {
+                records.select_nth_unstable_by_key(MAX_RECORDS_PER_READ, offset_of);
+                records.truncate(MAX_RECORDS_PER_READ);
+            }
+        });
         records.sort_unstable_by_key(offset_of);
+        records.truncate(MAX_RECORDS_PER_READ);
         let Some(base_offset) = records.first().map(offset_of) else { return Bytes::new() };
         let mut batch = BatchBuilder::new().base_offset(Offset(base_offset)).leader_epoch(Self::LEADER_EPOCH);
         for (offset, source) in records {

@@ -293,13 +293,6 @@ impl Image {
         ids.filter_map(|state| Some((state.open()?.started_ms.saturating_add(state.timeout_ms.into()), state)))
     }
 
-    /// Returns the last item of [`Image::transaction_deadlines`] without visiting the others.
-    pub fn last_transaction_deadline(&self) -> Option<(i64, &TransactionalId)> {
-        let mut up_to_deadlines = self.transactions.index.range(..(Key::Deadline(i64::MAX), Arc::default()));
-        let (Key::Deadline(deadline_ms), id) = up_to_deadlines.next_back()? else { return None };
-        Some((*deadline_ms, self.transactional_id(id)?))
-    }
-
     /// Returns the IDs that have no open or ended transaction, least recently updated first.
     pub fn finished_transactional_ids(&self) -> impl Iterator<Item = &TransactionalId> {
         self.transactions.by_time(Key::Finished)

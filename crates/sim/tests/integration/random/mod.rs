@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use chronik_sim::plan::Plan;
+use chronik_sim::plan::{Plan, Workload};
 use chronik_sim::{LogSites, SimulationResult};
 use parking_lot::Mutex;
 
@@ -26,6 +26,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Default)]
 struct Totals {
     seeds: u64,
+    transaction_seeds: u64,
     failed_seeds: Vec<u64>,
     simulated_ms: u64,
     acked_batches: u64,
@@ -42,6 +43,7 @@ impl Totals {
             self.failed_seeds.push(seed);
         }
         self.seeds += 1;
+        self.transaction_seeds += u64::from(Plan::new(seed).workloads.contains(&Workload::Transactions));
         self.simulated_ms += result.simulated_ms;
         self.acked_batches += result.acked_batches;
         self.failed_calls += result.failed_calls;
@@ -50,10 +52,11 @@ impl Totals {
     }
 
     fn print(&self, elapsed: Duration, threads: usize) {
-        let Totals { seeds, acked_batches, failed_calls, starts, .. } = self;
+        let Totals { seeds, transaction_seeds, acked_batches, failed_calls, starts, .. } = self;
         println!(
             "{seeds} seeds, {} failed, in {} s on {threads} threads: {:.1} simulated hours, {acked_batches} batches \
-             acknowledged, {failed_calls} requests failed, {starts} broker starts",
+             acknowledged, {failed_calls} requests failed, {starts} broker starts, \
+             {transaction_seeds} seeds with transactions",
             self.failed_seeds.len(),
             elapsed.as_secs(),
             self.simulated_ms as f64 / 3.6e6
