@@ -285,7 +285,8 @@ pub struct Plan {
     pub commit_duration: Duration,
     /// Duration of one round of a transaction benchmark.
     pub transaction_duration: Duration,
-    /// Duration of the transaction load that warms up Apache Kafka before the transaction benchmarks.
+    /// Duration per node of the transaction load that warms up Apache Kafka before the transaction benchmarks. Three
+    /// JVMs that share two cores spent most of their time compiling after a warm-up of 30 seconds.
     pub jvm_warm_up: Duration,
     /// Number of requests in each fetch session benchmark.
     pub fetches: u32,
@@ -323,7 +324,7 @@ impl Plan {
             pipelined_requests: 20_000,
             commit_duration: Duration::from_secs(4),
             transaction_duration: Duration::from_secs(2),
-            jvm_warm_up: Duration::from_secs(30),
+            jvm_warm_up: Duration::from_secs(60),
             fetches: 1_000,
             topics: 1_000,
             many_topics: 10_000,

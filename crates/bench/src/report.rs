@@ -130,8 +130,8 @@ fn write_transaction_method(out: &mut String, plan: &Plan) {
     line!(
         out,
         "- Values are the median (min..max) of {rounds} consecutive round(s) of {transaction_duration:?}. Apache Kafka \
-         first ran transactions for {jvm_warm_up:?}. The client and the brokers share the cores of one machine. \
-         chronik-sync acknowledges after fsync, and kafka after writing to the page cache."
+         first ran transactions for {jvm_warm_up:?} per node. The client and the brokers share the cores of one \
+         machine. chronik-sync acknowledges after fsync, and kafka after writing to the page cache."
     );
     line!(
         out,

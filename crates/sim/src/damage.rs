@@ -1,6 +1,6 @@
 //! Damages the disk of a broker that is down: corrupts its files, rolls it back or replaces it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -59,6 +59,9 @@ pub struct Saboteur {
     /// The bad nodes that have been ready since their metadata was last damaged. Two such faults on one node can hide
     /// each other, so only these nodes get another.
     intact: BTreeSet<usize>,
+    /// Whether a node's `index-summaries` of the compacted topic is damaged (`true`) or its segments are (`false`). A
+    /// node never gets both faults, because the first hides the second (decision 0044).
+    damages_summaries: BTreeMap<usize, bool>,
     /// The metadata log of a standalone broker at the previous [`Saboteur::run_with_replaced_metadata`].
     earlier_metadata: Files,
     rng: Rng,
@@ -73,6 +76,7 @@ impl Saboteur {
             snapshots,
             next_snapshot_ms: 0,
             intact: BTreeSet::new(),
+            damages_summaries: BTreeMap::new(),
             earlier_metadata: Files::new(),
             rng,
         }
@@ -163,6 +167,13 @@ impl Saboteur {
         let is_metadata =
             ["__meta", "meta.properties", "quorum-members"].iter().any(|name| path.to_string_lossy().contains(name));
         if is_metadata && !self.intact.remove(&node) {
+            return;
+        }
+        let is_summaries = path.ends_with("index-summaries");
+        if path.to_string_lossy().contains("compacted")
+            && (is_summaries || path.extension().is_some_and(|extension| extension == "log"))
+            && *self.damages_summaries.entry(node).or_insert(is_summaries) != is_summaries
+        {
             return;
         }
         let parent = path.parent().unwrap_or(&path);

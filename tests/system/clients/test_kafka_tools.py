@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from confluent_kafka import KafkaException
 
 from system.clients.adapters import TIMEOUT_S, Library
 from system.clients.dataset import Record
@@ -360,6 +361,21 @@ def test_open_transaction_is_listed_and_described(target: Target, client: Librar
     output = tools.transactions("find-hanging", *partition, "--max-transaction-timeout", "0")
     assert rows(output, "Topic") and not rows(output, name), output
     producer.commit_transaction(TIMEOUT_S)
+
+
+@pytest.mark.parametrize("command", ["abort", "forceTerminateTransaction"])
+def test_open_transaction_is_aborted(target: Target, client: Library, tools: Tools, name: str, command: str) -> None:
+    target.create_topic(client, name)
+    producer = transactional_producer(target.bootstrap, name)
+    producer.init_transactions(TIMEOUT_S)
+    producer.begin_transaction()
+    send(producer, name, "value-0")
+    tools.produce(name, ["value-1"])
+    by_offset = ("--topic", name, "--partition", "0", "--start-offset", "0")
+    tools.transactions(command, *(by_offset if command == "abort" else ("--transactionalId", name)))
+    assert tools.consume(name, 1, "--from-beginning", "--isolation-level", "read_committed") == ["value-1"]
+    with pytest.raises(KafkaException, match="fenced"):
+        producer.commit_transaction(TIMEOUT_S)
 
 
 def test_verifiable_producer_and_consumer(tools: Tools, name: str) -> None:

@@ -50,7 +50,7 @@ pub fn run(bench: &mut Bench) {
 fn run_cluster(bench: &mut Bench, broker: Broker, nodes: u8, rows: &[TransactionRow]) -> Result<(), MeasureError> {
     let mut cluster = Cluster::launch(bench, broker, &format!("transactions-{nodes}"), nodes)?;
     let warm_up = Load::start(bench, &cluster, "warm-up", WARM_UP_PRODUCERS)?;
-    sleep(if broker == Broker::Kafka { bench.plan.jvm_warm_up } else { RAMP_UP });
+    sleep(if broker == Broker::Kafka { bench.plan.jvm_warm_up * u32::from(nodes) } else { RAMP_UP });
     warm_up.finish(bench, cluster.addresses()[0])?;
     for row in rows {
         if let Err(error) = run_throughput(bench, &cluster, row) {

@@ -30,6 +30,7 @@ mod replicas;
 mod stalled;
 mod threads;
 mod tombstones;
+mod transactions;
 mod upgrades;
 mod versions;
 mod waiting_fetches;
