@@ -1,11 +1,13 @@
 """The `--transactions` and `--teller` modes of the confluent-kafka program. See `tests/clients/README.md`."""
 
 import contextlib
+import faulthandler
 import itertools
 import sys
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
+SEND_OFFSETS_TIMEOUT_S = 20
 ABORT_EVERY = 5
 MAX_TRANSFERS = 500
 POLL_TIMEOUT_S = 0.1
@@ -74,7 +76,11 @@ def run_teller(bootstrap: str, name: str, ledger: str) -> None:
                 producer.produce(topic, f"{number} {amount}", payee)
         ends = {transfer.partition(): transfer.offset() + 1 for transfer in transfers}
         offsets = [TopicPartition(name, partition, end) for partition, end in ends.items()]
+        # This call ignores its timeout and can block forever if the group coordinator was briefly fenced (librdkafka
+        # issues 5456 and 5511). The teller then exits, and the bank starts it again.
+        faulthandler.dump_traceback_later(SEND_OFFSETS_TIMEOUT_S, exit=True)
         producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata())
+        faulthandler.cancel_dump_traceback_later()
 
     for count in itertools.count():
         transfers: list = []

@@ -27,7 +27,7 @@ struct Section {
 }
 
 #[rustfmt::skip]
-const SECTIONS: [Section; 3] = [
+const SECTIONS: [Section; 4] = [
     Section {
         name: "single-node",
         chart_title: "One node: records per second (higher is better)",
@@ -79,6 +79,32 @@ const SECTIONS: [Section; 3] = [
             ("Resident memory per idle node (MB)", "3 nodes: per node, idle", "RSS MB"),
             ("Resident memory per node after the run (MB)",
                 "3 nodes: per node, after all benchmarks, many topics", "RSS MB"),
+        ],
+    },
+    Section {
+        name: "transactions",
+        chart_title: "Transactions per second (higher is better)",
+        chart: &[
+            ("One node, 1 producer", "transactions, 1 producer", "per s"),
+            ("One node, 100 producers", "transactions, 100 producers", "per s"),
+            ("One node, 1,000 producers", "transactions, 1,000 producers", "per s"),
+            ("Three nodes, 1 producer", "3 nodes: transactions, 1 producer", "per s"),
+            ("Three nodes, 100 producers", "3 nodes: transactions, 100 producers", "per s"),
+            ("Three nodes, 1,000 producers", "3 nodes: transactions, 1,000 producers", "per s"),
+        ],
+        table: &[
+            ("Commit p99, one node, 1 producer (ms)", "transactions, 1 producer", "p99 ms"),
+            ("Commit p99, one node, 100 producers (ms)", "transactions, 100 producers", "p99 ms"),
+            ("Commit p99, one node, 1,000 producers (ms)", "transactions, 1,000 producers", "p99 ms"),
+            ("Commit p99, three nodes, 1 producer (ms)", "3 nodes: transactions, 1 producer", "p99 ms"),
+            ("Commit p99, three nodes, 100 producers (ms)", "3 nodes: transactions, 100 producers", "p99 ms"),
+            ("Commit p99, three nodes, 1,000 producers (ms)", "3 nodes: transactions, 1,000 producers", "p99 ms"),
+            ("Controller killed without load, until partitions accept writes (ms)",
+                "kill -9 without load, until partitions accept writes", "failover ms"),
+            ("The same with 1,000 producers (ms)",
+                "kill -9 with 1,000 producers, until partitions accept writes", "failover ms"),
+            ("The same, until every producer has committed again (ms)",
+                "kill -9 with 1,000 producers, until every producer has committed", "failover ms"),
         ],
     },
     Section {
