@@ -68,7 +68,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} partitions in the cluster are under-replicated"
+          summary: "{{ $value }} partitions that {{ $labels.instance }} leads are under-replicated"
           description: >-
             At least one replica of each is outside the ISR. Run `chronik topic describe` to find the broker, then check
             whether it is offline, low on disk space, or slowed by its disk or network.

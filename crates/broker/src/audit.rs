@@ -15,8 +15,10 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use chronik_config::NodeListener;
 use chronik_env::clock::Clock;
+use chronik_env::log_limiter::LogLimiter;
 use chronik_security::Principal;
 use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
@@ -52,6 +54,10 @@ pub(crate) struct Audit {
     /// principals out of the audit log.
     windows: [Mutex<RejectionWindow>; 2],
     queue: watch::Sender<EventQueue>,
+    /// The number of failed authentications, including those that the rate limit kept out of the log.
+    pub(crate) failed_authentications: Counter,
+    /// The rate limit for the messages that describe changes if there is no authorizer.
+    pub(crate) log_limiter: LogLimiter,
 }
 
 #[derive(Default)]
@@ -82,7 +88,14 @@ struct EventQueue {
 
 impl Audit {
     pub(crate) fn new(clock: Arc<dyn Clock>, settings: Arc<LiveSettings>) -> Self {
-        Audit { clock, settings, windows: Default::default(), queue: watch::Sender::default() }
+        Audit {
+            clock,
+            settings,
+            windows: Default::default(),
+            queue: watch::Sender::default(),
+            failed_authentications: Counter::default(),
+            log_limiter: LogLimiter::default(),
+        }
     }
 
     /// Logs a change that succeeded or whose outcome is unknown. `details` must be a JSON object.
@@ -100,6 +113,7 @@ impl Audit {
 
     /// Logs a failed authentication. `claimed` is the principal that the client tried to authenticate as, if known.
     pub(crate) fn log_authentication_failure(&self, host: IpAddr, claimed: Option<&Principal>, reason: &str) {
+        self.failed_authentications.inc();
         let details = || json!({ "principal": claimed.map(Principal::to_string), "reason": reason });
         self.log_rejection("authentication.failed", &Actor { principal: None, host }, details);
     }

@@ -1,6 +1,6 @@
 //! Logging of events that clients can cause repeatedly.
 
-/// Logs an event at `$level` (`warn` or `error`), unless `$limiter` suppresses it because this statement has recently
+/// Logs an event at `$level` (such as `warn`), unless `$limiter` suppresses it because this statement has recently
 /// logged the same `$subject` or too many different ones.
 ///
 /// The field `suppressed` of the next logged event counts the suppressed ones. This module's logger shows them at the

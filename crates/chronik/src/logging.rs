@@ -8,6 +8,7 @@ use std::io::{self, IsTerminal, Write, stderr};
 use std::sync::Mutex;
 
 use chronik_broker::{LogLevel, Loggers, ROOT_LOGGER};
+use serde_json::Value;
 use tracing::Level;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
@@ -23,6 +24,7 @@ const LOGGERS: &[&str] = &[
     "chronik_broker.api",
     "chronik_broker.audit",
     "chronik_broker.audit_topic",
+    "chronik_broker.authorization.access",
     "chronik_broker.backpressure.responses",
     "chronik_broker.budget",
     "chronik_broker.clock",
@@ -46,6 +48,7 @@ const LOGGERS: &[&str] = &[
     "chronik_broker.handlers.data.fetch_session",
     "chronik_broker.handlers.data.init_producer_id",
     "chronik_broker.handlers.data.list_offsets",
+    "chronik_broker.handlers.data.produce",
     "chronik_broker.handlers.transaction",
     "chronik_broker.http.server",
     "chronik_broker.lifecycle.initial_topics",
@@ -87,6 +90,7 @@ const LOGGERS: &[&str] = &[
     "chronik_quorum",
     "chronik_quorum.controller.brokers",
     "chronik_quorum.controller.forward",
+    "chronik_quorum.controller.partition_changes",
     "chronik_quorum.controller.task",
     "chronik_quorum.controller.term",
     "chronik_quorum.log.local.opened",
@@ -109,15 +113,52 @@ pub struct LogControl {
     filter: reload::Handle<Targets, Registry>,
 }
 
-/// Initializes logging. `CHRONIK_LOG` sets levels by target, such as `debug` or `info,chronik_broker=trace`. If it is
-/// unset or invalid, the level is `info`.
-pub fn init() -> LogControl {
-    let directives = std::env::var("CHRONIK_LOG").ok().and_then(|text| text.parse().ok());
-    let levels = Levels::from_targets(&directives.unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO)));
-    let (log, filter) = LogControl::new(levels);
-    let lines = fmt::layer().with_writer(|| SingleLineWriter).with_ansi(stderr().is_terminal());
-    tracing_subscriber::registry().with(filter).with(lines).init();
-    log
+/// Initializes logging from these environment variables:
+///
+/// - `CHRONIK_LOG` sets levels by target, such as `debug` or `info,chronik_broker=trace`.
+/// - `KAFKA_LOG4J_ROOT_LOGLEVEL` sets the root level if `CHRONIK_LOG` is not set. The default is `info`.
+/// - `CHRONIK_LOG_FORMAT` is `text` or `json`.
+///
+/// # Errors
+///
+/// Returns a message that names the variable if its value is invalid.
+pub fn init() -> Result<LogControl, String> {
+    let variable = |name| std::env::var(name).ok().map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
+    let targets = initial_targets(variable("CHRONIK_LOG"), variable("KAFKA_LOG4J_ROOT_LOGLEVEL"))?;
+    let (log, filter) = LogControl::new(Levels::from_targets(&targets));
+    let registry = tracing_subscriber::registry().with(filter);
+    match variable("CHRONIK_LOG_FORMAT").map(|format| format.to_ascii_lowercase()).as_deref() {
+        None | Some("text") => {
+            registry.with(fmt::layer().with_writer(|| LineWriter(format_line)).with_ansi(stderr().is_terminal())).init()
+        }
+        Some("json") => {
+            registry.with(fmt::layer().json().flatten_event(true).with_writer(|| LineWriter(format_json))).init()
+        }
+        Some(other) => return Err(format!("CHRONIK_LOG_FORMAT: invalid value '{other}'; expected text or json")),
+    }
+    Ok(log)
+}
+
+fn initial_targets(directives: Option<String>, log4j_level: Option<String>) -> Result<Targets, String> {
+    if let Some(text) = directives {
+        let expected = "a level such as debug, or a list such as info,chronik_broker=trace";
+        return text.parse().map_err(|_| format!("CHRONIK_LOG: invalid value '{text}'; expected {expected}"));
+    }
+    let level = match log4j_level.map(|level| level.to_ascii_uppercase()).as_deref() {
+        None => LevelFilter::INFO,
+        Some("ALL") => LevelFilter::TRACE,
+        Some("FATAL") => LevelFilter::ERROR,
+        Some(text) => text.parse().map_err(|_| {
+            format!(
+                "KAFKA_LOG4J_ROOT_LOGLEVEL: invalid value '{text}'; expected TRACE, DEBUG, INFO, WARN, ERROR or OFF"
+            )
+        })?,
+    };
+    let targets = Targets::new().with_default(level);
+    // Compose files often lower the root level. That must not hide the audit log, or the startup message for which
+    // Testcontainers waits.
+    let kept = ["chronik::start", "chronik_broker::audit"].map(|target| (target, LevelFilter::INFO));
+    Ok(if level < LevelFilter::INFO { targets.with_targets(kept) } else { targets })
 }
 
 impl Loggers for LogControl {
@@ -146,11 +187,11 @@ impl LogControl {
 }
 
 /// A writer to standard error that keeps each event on one line, so that client-supplied text cannot forge log lines.
-struct SingleLineWriter;
+struct LineWriter(fn(&[u8]) -> String);
 
-impl Write for SingleLineWriter {
+impl Write for LineWriter {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        stderr().write_all(format_line(event).as_bytes())?;
+        stderr().write_all(self.0(event).as_bytes())?;
         Ok(event.len())
     }
 
@@ -165,6 +206,20 @@ fn format_line(event: &[u8]) -> String {
     let (kept, overflow) = event.split_at(event.len().min(MAX_LINE_BYTES));
     let kept = String::from_utf8_lossy(kept).replace('\n', "\\n").replace('\r', "\\r");
     if overflow.is_empty() { kept + "\n" } else { kept + " (truncated)\n" }
+}
+
+/// Truncates each string of a JSON event to `MAX_LINE_BYTES`, because a truncated line would not be valid JSON.
+fn format_json(event: &[u8]) -> String {
+    let parsed = (event.len() > MAX_LINE_BYTES).then(|| serde_json::from_slice(event));
+    let Some(Ok(Value::Object(mut fields))) = parsed else { return format_line(event) };
+    for value in fields.values_mut() {
+        if let Value::String(text) = value
+            && text.len() > MAX_LINE_BYTES
+        {
+            text.replace_range(text.floor_char_boundary(MAX_LINE_BYTES).., " (truncated)");
+        }
+    }
+    format!("{}\n", Value::Object(fields))
 }
 
 /// The root log level and the levels that are set explicitly for individual loggers.
@@ -282,6 +337,23 @@ mod tests {
         assert_eq!(format_line(b"WARN closed: x\r\nERROR forged\n"), "WARN closed: x\\r\\nERROR forged\n");
         let long = format_line("ä".repeat(20_000).as_bytes());
         assert!(long.len() < MAX_LINE_BYTES + 16 && long.ends_with("ä (truncated)\n"), "{long}");
+    }
+
+    #[test]
+    fn long_json_event_stays_valid() {
+        let line = format_json(serde_json::json!({ "message": "ä".repeat(20_000), "n": 1 }).to_string().as_bytes());
+        let event: Value = serde_json::from_str(&line).expect("the line should be JSON");
+        assert!(line.len() < MAX_LINE_BYTES + 64 && event["n"] == 1, "{line}");
+    }
+
+    #[test]
+    fn log4j_level_applies_unless_chronik_log_is_set() {
+        let targets = |own: Option<&str>, log4j: &str| initial_targets(own.map(Into::into), Some(log4j.into()));
+        let quiet = targets(None, "warn").expect("valid");
+        let logs_info = |target| quiet.would_enable(target, &Level::INFO);
+        assert_eq!((logs_info("chronik_broker"), logs_info("chronik::start")), (false, true));
+        assert_eq!(targets(Some("debug"), "WARN").expect("valid").default_level(), Some(LevelFilter::DEBUG));
+        assert!(targets(None, "LOUD").is_err() && targets(Some("a=loud"), "WARN").is_err());
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod exit;
 mod host;
 mod logging;
 mod manuals;
+mod memory_limit;
 mod port_owner;
 mod process_lookup;
 mod ready;

@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use chronik_config::table::broker_key;
 use chronik_config::{
     BrokerConfig, ConfigError, ConfigOrigin, ConfigProvider, Entry, EntryLocation, InitialTopic, Layer, Settings,
     Warning, from_env, parse_initial_topics, parse_jaas_file, parse_properties, resolve_references,
@@ -10,6 +11,7 @@ use chronik_config::{
 
 use crate::args::Start;
 use crate::exit::Failure;
+use crate::memory_limit;
 use crate::secure::token;
 
 pub struct ResolvedSettings {
@@ -32,6 +34,8 @@ pub fn resolve(args: &Start, ephemeral_dir: Option<&Path>) -> Result<ResolvedSet
         layers.insert(0, file_layer(&path)?);
         resolve_references(&mut layers[..1], resolve_placeholder).map_err(Failure::Config)?;
     }
+    let memory_limit_bytes = memory_limit::read();
+    layers.splice(..0, memory_limit_bytes.map(memory_layer));
     let (settings, mut warnings) = Settings::parse(&layers).map_err(config_failure)?;
     let mut config = BrokerConfig::resolve(&settings).map_err(config_failure)?;
     // Make the path absolute, because it is reported to tools that run in other directories. This fails only if the
@@ -39,8 +43,20 @@ pub fn resolve(args: &Start, ephemeral_dir: Option<&Path>) -> Result<ResolvedSet
     config.data_dir = std::path::absolute(&config.data_dir).unwrap_or(config.data_dir);
     config.initial_topics = initial_topics.unwrap_or_default();
     config.cluster_id = cluster_id;
+    config.memory_limit_bytes = memory_limit_bytes;
     warnings.extend(config.security_warnings(&settings));
     Ok(ResolvedSettings { settings, config, warnings })
+}
+
+/// Returns lower defaults for the memory budgets that would exceed their share of `limit_bytes`.
+fn memory_layer(limit_bytes: u64) -> Layer {
+    let default_of = |key| broker_key(key).and_then(|key| key.default?.parse::<u64>().ok());
+    let entries = [("queued.max.request.bytes", 4), ("log.cleaner.dedupe.buffer.size", 8)].into_iter();
+    let entries = entries.map(|(key, divisor)| (key, limit_bytes / divisor));
+    let entries = entries.filter(|(key, bytes)| default_of(key).is_some_and(|default| *bytes < default));
+    let location = || EntryLocation::Argument("the memory limit of the control group".into());
+    let entries = entries.map(|(key, bytes)| Entry::new(key, bytes.to_string(), location()));
+    Layer::new(ConfigOrigin::Default, entries.collect())
 }
 
 /// Returns the configured data directory without resolving the rest of the broker configuration.
@@ -156,4 +172,23 @@ fn flag_layer(args: &Start, ephemeral_dir: Option<&Path>) -> Result<Layer, Failu
         flag("--insecure", "allow.insecure.listeners", "true".into());
     }
     Ok(Layer::new(ConfigOrigin::Flag, entries))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_limit_lowers_the_default_budgets_but_not_the_configured_ones() {
+        let budgets = |limit_bytes: u64, file: &str| {
+            let file = Layer::new(ConfigOrigin::File("f".into()), parse_properties(file).expect("valid"));
+            let (settings, warnings) = Settings::parse(&[memory_layer(limit_bytes), file]).expect("valid");
+            assert!(warnings.is_empty(), "{warnings:?}");
+            let config = BrokerConfig::resolve(&settings).expect("valid");
+            (config.queued_max_request_bytes.map(|bytes| bytes >> 20), config.log_cleaner_dedupe_buffer_bytes >> 20)
+        };
+        assert_eq!(budgets(256 << 20, ""), (Some(64), 32));
+        assert_eq!(budgets(64 << 30, ""), (Some(512), 128));
+        assert_eq!(budgets(256 << 20, "queued.max.request.bytes=-1"), (None, 32));
+    }
 }

@@ -28,12 +28,12 @@ pub fn run(Run { start: args, supervision }: &Run) -> Result<(), Failure> {
         token::install(token, &settings::data_dir(args, ephemeral_dir.as_deref())?)?;
     }
     let resolved = settings::resolve(args, ephemeral_dir.as_deref())?;
-    let log = Arc::new(logging::init());
+    let log = Arc::new(logging::init().map_err(Failure::Config)?);
     for warning in &resolved.warnings {
         warn!("{warning}");
     }
     let open_files = real::raise_open_file_limit();
-    info!(version = VERSION, open_files, "starting broker");
+    info!(version = VERSION, open_files, memory_limit_bytes = resolved.config.memory_limit_bytes, "starting broker");
     let settings::ResolvedSettings { settings, config, .. } = resolved;
     let ([workers, sync, replication, background], default) = (config.thread_counts, real::Options::default());
     let threads = real::Options {

@@ -33,7 +33,7 @@ pub async fn run(args: Args) -> Result<(), CliError> {
         for (index, id) in planner.target(topic, partition).into_iter().enumerate() {
             if let Some(node) = nodes.iter_mut().find(|node| node.id == id) {
                 node.load.replicas += 1;
-                node.load.leaders += u64::from(index == 0);
+                node.load.preferred_leaders += u64::from(index == 0);
             }
         }
     }

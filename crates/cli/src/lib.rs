@@ -78,7 +78,7 @@ pub enum Command {
     User(user::Args),
     /// Manage access control lists (ACLs)
     Acl(acl::Args),
-    /// List, drain or remove cluster nodes
+    /// List, check, drain or remove cluster nodes
     Node(node::Args),
     /// Rebalance replicas and preferred leaders across nodes while minimizing the data copied
     Balance(balance::Args),

@@ -46,7 +46,7 @@ pub async fn is_drained(client: &mut Client, id: i32) -> bool {
     matches!(configs, Ok(Ok(configs)) if configs.iter().any(is_set))
 }
 
-/// Returns each registered node with its replica and leader counts, and whether it can accept new replicas.
+/// Returns each registered node with its replica count, and whether it can accept new replicas.
 pub async fn placement_candidates(
     client: &mut Client,
     metadata: &Metadata,
@@ -56,7 +56,6 @@ pub async fn placement_candidates(
         for id in &partition.replicas {
             loads.entry(*id).or_default().replicas += 1;
         }
-        loads.entry(partition.leader).or_default().leaders += 1;
     }
     let mut candidates = Vec::new();
     for node in client.nodes().await? {

@@ -202,6 +202,8 @@ pub struct BrokerConfig {
     /// The highest feature level that the node claims to support, if a test runs it as an earlier version. It is not a
     /// setting.
     pub supported_feature_level: Option<u32>,
+    /// The memory limit in bytes of the process's control group, if it has one. It is not a setting.
+    pub memory_limit_bytes: Option<u64>,
     /// The cluster ID from `CLUSTER_ID`. A new data directory is formatted with this ID, and an existing one must match
     /// it. If `None`, a new cluster gets a random ID.
     pub cluster_id: Option<String>,
@@ -225,6 +227,7 @@ impl BrokerConfig {
     /// - a listener is exposed or security is only partly configured, and `allow.insecure.listeners` is false;
     /// - a value is invalid, such as an unknown authorizer class, a malformed principal or several data directories;
     /// - `broker.drain` is true in the static configuration;
+    /// - `zookeeper.connect` is set, and no setting lists the other nodes;
     /// - two settings conflict, such as `node.id` and `broker.id`.
     pub fn resolve(settings: &Settings) -> Result<BrokerConfig, ConfigError> {
         let listeners = listener::resolve(settings)?;
@@ -251,6 +254,7 @@ impl BrokerConfig {
         let configured_id = node_id(settings)?;
         let quorum = quorum::resolve(settings, configured_id, &listeners)?;
         let inter_broker = inter_broker::resolve(settings, &listeners, !quorum.peers.is_empty())?;
+        quorum::reject_zookeeper(settings, &listeners[inter_broker.controllers.index])?;
         Ok(BrokerConfig {
             node_id: configured_id.unwrap_or(if quorum.peers.is_empty() { settings.int("node.id") } else { -1 }),
             is_node_id_set: configured_id.is_some(),
@@ -350,6 +354,7 @@ impl BrokerConfig {
             groups: GroupsConfig::resolve(settings)?,
             initial_topics: Vec::new(),
             supported_feature_level: None,
+            memory_limit_bytes: None,
             cluster_id: None,
         })
     }

@@ -38,9 +38,9 @@ const LAUNCHER_VARIABLES: [&str; 29] = [
     "KAFKA_DAEMON_USER",
 ];
 
-/// `CHRONIK_` environment variables that are not broker settings. They set the log levels, and the bootstrap servers
-/// and client settings file (profile) of the CLI.
-const NON_SETTING_VARIABLES: [&str; 3] = ["CHRONIK_LOG", "CHRONIK_BOOTSTRAP", "CHRONIK_PROFILE"];
+/// `CHRONIK_` environment variables that are not broker settings. They set the log levels and format, and the bootstrap
+/// servers and client settings file (profile) of the CLI.
+const NON_SETTING_VARIABLES: [&str; 4] = ["CHRONIK_LOG", "CHRONIK_LOG_FORMAT", "CHRONIK_BOOTSTRAP", "CHRONIK_PROFILE"];
 
 /// The broker configuration found in environment variables.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -41,6 +41,21 @@ pub enum ConfigError {
         /// Description of the valid values.
         expected: String,
     },
+    /// The configuration relies on ZooKeeper to find the other nodes.
+    #[error(
+        "zookeeper.connect is set ({at}), but Chronik does not use ZooKeeper, so each broker would form a separate \
+         cluster. Remove it. If the cluster has several brokers, also list the address of every broker's {listener} \
+         listener on all of them: controller.quorum.bootstrap.servers={address},HOST:PORT,... (environment variable \
+         KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS)"
+    )]
+    ZooKeeper {
+        /// Where `zookeeper.connect` was specified.
+        at: Box<SettingLocation>,
+        /// Name of the listener on which nodes reach each other.
+        listener: String,
+        /// This node's address on that listener.
+        address: String,
+    },
     /// Two settings have incompatible values.
     #[error("conflicting settings: {key}={value} ({at}) and {other}={other_value} ({other_at})")]
     Conflict {

@@ -63,6 +63,21 @@ pub(crate) fn resolve(
     Ok(quorum)
 }
 
+/// Rejects a configuration that has ZooKeeper's address and no quorum settings. `listener` is the listener on which
+/// nodes would reach each other.
+pub(crate) fn reject_zookeeper(settings: &Settings, listener: &Listener) -> Result<(), ConfigError> {
+    const KEY: &str = "zookeeper.connect";
+    let has_quorum =
+        [VOTERS_KEY, BOOTSTRAP_SERVERS_KEY].iter().any(|key| settings.list(key).is_some_and(|list| !list.is_empty()));
+    if has_quorum || settings.text(KEY).is_none_or(|address| address.trim().is_empty()) {
+        return Ok(());
+    }
+    let address = listener.advertised.as_ref().unwrap_or(&listener.address);
+    let is_wildcard = address.host.is_empty() || address.is_unspecified();
+    let address = if is_wildcard { format!("HOST:{}", address.port) } else { address.to_string() };
+    Err(ConfigError::ZooKeeper { at: settings.location(KEY).into(), listener: listener.name.to_string(), address })
+}
+
 fn parse_peer_address(text: &str) -> Option<HostPort> {
     HostPort::parse_verbatim(text).filter(|address| !address.host.is_empty() && address.port != 0)
 }

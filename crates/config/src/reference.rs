@@ -123,7 +123,8 @@ but no listener uses it.
 const REMOVED_SECTION: &str = "
 ## Settings removed from Kafka
 
-These settings existed in earlier Kafka versions. Chronik accepts any value, ignores it and logs a warning.
+These settings existed in earlier Kafka versions. Chronik accepts any value, ignores it and logs a warning. The exception is
+`zookeeper.connect`, which is rejected unless a `controller.quorum.*` setting lists the nodes.
 
 ";
 

@@ -45,7 +45,7 @@ pub fn balance(nodes: &[BrokerCandidate], partitions: &mut Vec<PartitionReplicas
             hosted.entry(*id).or_default().insert((partition.bytes, index));
         }
     }
-    let leader_counts = available.iter().map(|id| (*id, nodes[id].load.leaders)).collect();
+    let leader_counts = available.iter().map(|id| (*id, nodes[id].load.preferred_leaders)).collect();
     let partitions_to_move = std::mem::take(partitions);
     let mut balancer = Balancer {
         nodes,

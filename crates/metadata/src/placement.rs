@@ -1,9 +1,12 @@
-//! Places replicas on the least loaded brokers, spread across racks. The placement is deterministic.
+//! Spreads a topic's leaders and replicas evenly across brokers and racks. Ties go to the least loaded brokers, and the
+//! placement is deterministic.
+
+use std::collections::BTreeMap;
 
 use chronik_protocol::types::BrokerId;
 
 use crate::error::PlacementError;
-use crate::image::{BrokerLoad, Image};
+use crate::image::{BrokerLoad, Image, Partition};
 
 /// The properties of a broker that affect replica placement.
 #[derive(Clone, Debug)]
@@ -25,6 +28,32 @@ pub struct BrokerCandidate {
 pub struct ReplicaPlacer {
     /// The brokers, sorted by ID.
     brokers: Vec<BrokerCandidate>,
+    /// The load of the topic whose new partitions are placed, or `None` if the placer changes existing partitions.
+    topic: Option<TopicLoad>,
+}
+
+/// The partitions of the topic that is being created or extended, counted by broker.
+#[derive(Default)]
+struct TopicLoad {
+    leaders: BTreeMap<BrokerId, u64>,
+    followers: BTreeMap<BrokerId, u64>,
+    /// The partitions by their preferred leader and their second replica, which takes over if the leader fails.
+    successors: BTreeMap<(BrokerId, BrokerId), u64>,
+}
+
+impl TopicLoad {
+    fn add(&mut self, replicas: &[BrokerId]) {
+        let Some((leader, followers)) = replicas.split_first() else { return };
+        *self.leaders.entry(*leader).or_default() += 1;
+        followers.iter().for_each(|follower| *self.followers.entry(*follower).or_default() += 1);
+        if let Some(successor) = followers.first() {
+            *self.successors.entry((*leader, *successor)).or_default() += 1;
+        }
+    }
+}
+
+fn count<K: Ord>(counts: &BTreeMap<K, u64>, key: K) -> u64 {
+    counts.get(&key).copied().unwrap_or(0)
 }
 
 /// The replication factor to use by default if the cluster has enough brokers. Three replicas tolerate the loss of one
@@ -38,15 +67,22 @@ pub fn default_replication_factor(image: &Image) -> usize {
 }
 
 /// Chooses `replication_factor` (at least 1) replicas for each of `count` new partitions, preferred leader first.
-/// Brokers with `broker.drain=true` are not eligible.
+/// `existing` are the partitions that the topic already has. Brokers with `broker.drain=true` are not eligible.
 ///
 /// # Errors
 ///
 /// Returns [`PlacementError::TooFewBrokers`] if fewer than `replication_factor` brokers are eligible, or if all of
 /// those are fenced.
-pub fn place(image: &Image, count: usize, replication_factor: usize) -> Result<Vec<Vec<BrokerId>>, PlacementError> {
+pub fn place(
+    image: &Image,
+    existing: &[Partition],
+    count: usize,
+    replication_factor: usize,
+) -> Result<Vec<Vec<BrokerId>>, PlacementError> {
     // Fenced brokers are included so that topics can be created during a restart. Their replicas catch up afterwards.
     let mut placer = ReplicaPlacer::from_image(image, true);
+    let topic = placer.topic.insert(TopicLoad::default());
+    existing.iter().for_each(|partition| topic.add(partition.replicas()));
     (0..count).map(|_| placer.place(&[], replication_factor)).collect()
 }
 
@@ -55,7 +91,7 @@ impl ReplicaPlacer {
     pub fn new(brokers: impl Iterator<Item = BrokerCandidate>) -> Self {
         let mut brokers: Vec<_> = brokers.collect();
         brokers.sort_by_key(|broker| broker.id);
-        ReplicaPlacer { brokers }
+        ReplicaPlacer { brokers, topic: None }
     }
 
     /// Creates a placer for the brokers in `image` with their current load. Brokers with `broker.drain=true` receive no
@@ -73,9 +109,8 @@ impl ReplicaPlacer {
     /// Returns the replicas for one partition: the brokers in `kept`, followed by as many new brokers as needed to
     /// reach `replication_factor`.
     ///
-    /// If `kept` is empty, the broker with the fewest leaders becomes the preferred leader. Followers are chosen by
-    /// preferring unfenced brokers, then unused racks, then the fewest replicas. Ties go to the next broker ID after
-    /// the leader, wrapping around.
+    /// Unfenced brokers are preferred, then unused racks, and then the brokers with the fewest replicas. Ties go to the
+    /// next broker ID after the leader, wrapping around.
     ///
     /// # Errors
     ///
@@ -96,13 +131,15 @@ impl ReplicaPlacer {
             return Err(PlacementError::TooFewBrokers { requested: replication_factor, available });
         }
         while chosen.len() < replication_factor {
-            let leader = chosen.first().copied();
             let cost = |index: &usize| {
                 let BrokerCandidate { rack, load, is_fenced, .. } = &brokers[*index];
                 let rack_used = rack.is_some() && chosen.iter().any(|c| brokers[*c].rack == *rack);
-                let from_leader = (index + brokers.len() - leader.unwrap_or(0)) % brokers.len();
-                let leaders = if leader.is_none() { load.leaders } else { 0 };
-                (*is_fenced, rack_used, leaders, load.replicas, from_leader)
+                let distance = (index + brokers.len() - chosen.first().unwrap_or(&0)) % brokers.len();
+                let spread = match &self.topic {
+                    Some(topic) => self.new_replica_cost(topic, &chosen, *index, distance as u64),
+                    None => [load.replicas, distance as u64, 0, 0],
+                };
+                (*is_fenced, rack_used, spread)
             };
             chosen.extend(free(&chosen).into_iter().min_by_key(cost));
         }
@@ -110,9 +147,25 @@ impl ReplicaPlacer {
             let BrokerCandidate { id, load, .. } = &mut self.brokers[*index];
             load.replicas += u64::from(!kept.contains(id));
         }
-        if let Some(first) = chosen.first().filter(|_| kept.is_empty()) {
-            self.brokers[*first].load.leaders += 1;
+        let replicas: Vec<_> = chosen.iter().map(|index| self.brokers[*index].id).collect();
+        if let (Some(topic), Some(first)) = (&mut self.topic, chosen.first()) {
+            self.brokers[*first].load.preferred_leaders += 1;
+            topic.add(&replicas);
         }
-        Ok(chosen.into_iter().map(|index| self.brokers[index].id).collect())
+        Ok(replicas)
+    }
+
+    /// Returns the cost, most significant part first, of adding the broker at `index` to the `chosen` replicas of a new
+    /// partition. `distance` is the number of brokers from the leader to it, wrapping around.
+    fn new_replica_cost(&self, topic: &TopicLoad, chosen: &[usize], index: usize, distance: u64) -> [u64; 4] {
+        let BrokerCandidate { id, load, .. } = &self.brokers[index];
+        let (leaders, followers) = (count(&topic.leaders, *id), count(&topic.followers, *id));
+        let Some(leader) = chosen.first().map(|leader| &self.brokers[*leader]) else {
+            return [leaders, load.preferred_leaders, followers, load.replicas];
+        };
+        let successions = if chosen.len() == 1 { count(&topic.successors, (leader.id, *id)) } else { 0 };
+        // The last tie-breaker rotates with each partition of the leader, which spreads the failover of small topics.
+        let rotated = (distance - 1 + leader.load.preferred_leaders) % (self.brokers.len() as u64 - 1);
+        [successions, followers, load.replicas.saturating_sub(load.preferred_leaders), rotated]
     }
 }

@@ -48,12 +48,35 @@ def test_container_with_kafka_variables_reads_a_record_back(release: Release, sa
         round_trip.replace("docker", RUNC),
         f"{RUNC} exec chronik /opt/kafka/bin/kafka-topics.sh --bootstrap-server 127.0.0.1:9092 --describe",
         # Testcontainers looks for the listening port in this way.
-        f"{RUNC} exec chronik sh -c \"cat /proc/net/tcp | awk '{{print \\$2}}' | grep -q ':{9092:04X}'\"",
+        f"{RUNC} exec chronik sh -c \"cat /proc/net/tcp* | awk '{{print \\$2}}' | grep -q ':{9092:04X}'\"",
         f"{RUNC} exec chronik grep -rq hello /var/lib/kafka/data",
         f"{RUNC} kill chronik TERM && wait $!",
     )
     assert output.startswith("hello\n")
     assert "PartitionCount: 3" in output
+
+
+@pytest.mark.parametrize("volume", ["/bitnami", "/bitnami/kafka", "/bitnami/kafka/data"])
+def test_records_survive_a_new_container_with_a_bitnami_volume(release: Release, sandbox: Sandbox, volume: str) -> None:
+    sandbox.add_tools("runc", "umoci")
+    for directory in ("layout", "bundle-volume"):
+        (sandbox.work / directory).mkdir()
+    unpack = f"umoci unpack --rootless --image layout:{release.version} bundle"
+    sandbox.run(f"tar -xf {release.image.name} -C layout", unpack)
+    path = sandbox.work / "bundle" / "config.json"
+    config = json.loads(path.read_text())
+    config["process"] |= {"terminal": False, "user": {"uid": 0, "gid": 0}}
+    config["process"]["env"] += [name.replace("KAFKA_", "KAFKA_CFG_") for name in KAFKA_VARIABLES]
+    # The image's own volumes are tmpfs mounts, so only this one outlives a container.
+    config["mounts"].append({"destination": volume, "type": "bind", "source": "../bundle-volume", "options": ["rbind"]})
+    path.write_text(json.dumps(config))
+
+    def in_new_container(command: str) -> str:
+        start, stop = f"{RUNC} run --bundle bundle chronik >&2 &", f"{RUNC} kill chronik TERM && wait $!"
+        return sandbox.run(start, WAIT_UNTIL_READY, f"{RUNC} exec chronik sh -c '{command}'", stop)
+
+    in_new_container("echo hello | chronik produce t")
+    assert in_new_container("chronik consume t -e") == "hello\n"
 
 
 def test_broker_works_as_the_unprivileged_user_of_the_image(release: Release, work: Path) -> None:
@@ -98,7 +121,8 @@ def test_docker_manifest_describes_a_non_root_image(release: Release) -> None:
     assert config["architecture"] == DEBIAN_ARCHITECTURES[release.arch]
     assert config["config"]["User"] == "1000:1000"
     owned = {name for name, member in files.items() if member.uid == 1000}
-    assert owned == {"etc/kafka/secrets", "home/appuser", "mnt/shared/config", "var/lib/kafka/data"}
+    bitnami = {"bitnami", "bitnami/kafka", "bitnami/kafka/data"}
+    assert owned == {"etc/kafka/secrets", "home/appuser", "mnt/shared/config", "var/lib/kafka/data", *bitnami}
     assert files["tmp"].mode == 0o1777
     assert [name for name, member in files.items() if member.mode & 0o6000 or not member.mode & 0o004] == []
     for name in ("etc/ssl/certs/ca-certificates.crt", "usr/share/doc/libc6/copyright", "var/lib/dpkg/status"):

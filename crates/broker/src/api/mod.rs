@@ -102,6 +102,11 @@ struct ApiCall {
 }
 
 impl ApiCall {
+    /// Returns the name and the version of the API.
+    fn api(&self) -> (&'static str, i16) {
+        (api::by_key(self.header.api_key).map_or("", |api| api.name), self.header.api_version)
+    }
+
     fn context<'a, B>(&'a self, broker: &'a B) -> RequestContext<'a, B> {
         RequestContext {
             broker,
@@ -112,12 +117,18 @@ impl ApiCall {
         }
     }
 
-    /// Charges the request's thread time to the client's quota, sets the throttle time and encodes the response.
-    fn reply<R: Throttled>(&self, outcome: Outcome<impl Encodable + BorrowMut<R::Response>>) -> Reply {
+    /// Charges the request's thread time to the client's quota, sets the throttle time, counts the response's errors
+    /// and encodes it.
+    fn reply<R: Throttled>(
+        &self,
+        metrics: &Metrics,
+        outcome: Outcome<impl Encodable + BorrowMut<R::Response>>,
+    ) -> Reply {
         let RequestHeader { api_key, api_version, correlation_id, .. } = self.header;
         match outcome {
             Outcome::Response(mut response, files) => {
                 R::set_throttle_time_ms(response.borrow_mut(), self.context(&()).charge_time());
+                metrics.record_errors(api_key, response.borrow_mut());
                 frame(api_key, api_version, correlation_id, &response, files)
             }
             Outcome::NoResponse => {
@@ -155,14 +166,16 @@ impl Api {
                     // The metadata image is taken only after catching up with the quorum (`metadata.read.quorum`), so
                     // that the request is authorized against up-to-date ACLs.
                     let (config, image) = (self.cluster.settings.config(), self.image());
-                    let api = (api::by_key(call.header.api_key).map_or("", |api| api.name), call.header.api_version);
-                    call.access = Access::new(&call.origin, config, image, &self.audit, api);
+                    call.access = Access::new(&call.origin, config, image, &self.audit, call.api());
                     self.dispatch(&call, body).await
                 }
                 Err(reason) => Reply::Close(reason),
             };
             self.metrics.record_request(call.header.api_key, start.elapsed());
             let throttle_ms = call.meter.as_ref().map_or(0, |meter| meter.throttle_ms());
+            if throttle_ms > 0 {
+                self.metrics.throttled_requests.inc();
+            }
             HandledRequest { reply, mute: Duration::from_millis(throttle_ms.max(0) as u64) }
         };
         match meter {
@@ -199,13 +212,15 @@ macro_rules! dispatch {
             }
 
             async fn dispatch(&self, call: &ApiCall, body: RequestBody) -> Reply {
-                match body { $(RequestBody::$name(request) => match authorize(request, call.access.as_ref()) {
+                let (access, config) = (call.access.as_ref(), || self.cluster.settings.config());
+                let open = || Access::unconditional(&call.origin, config(), self.image(), &self.audit, call.api());
+                match body { $(RequestBody::$name(request) => match authorize(request, access, &open) {
                     Ok((permit, finisher)) => {
                         let cx = call.context(self.as_ref());
                         let output = messages::$request::handle(&cx, permit).await;
-                        call.reply::<messages::$request>(output.finish(finisher))
+                        call.reply::<messages::$request>(&self.metrics, output.finish(finisher))
                     }
-                    Err(outcome) => call.reply::<messages::$request>(outcome),
+                    Err(outcome) => call.reply::<messages::$request>(&self.metrics, outcome),
                 },)* }
             }
         }

@@ -17,13 +17,14 @@ use serde_json::{Value, json};
 
 use super::nodes::{host, is_node, uses_node_login};
 use crate::audit::{Actor, Audit, MAX_REJECTIONS_PER_ACTOR};
+use crate::log_limit::log_limited;
 use crate::origin::Origin;
 use crate::topics;
 
 /// The authorization context of one request, based on the ACLs in effect when the request started.
 ///
-/// It exists only if an authorizer is configured; otherwise every operation is allowed. Denials are written to the
-/// audit log, except for those of [`Access::is_allowed`].
+/// Handlers get it only if an authorizer is configured; otherwise every operation is allowed. Denials are written to
+/// the audit log, except for those of [`Access::is_allowed`].
 pub(crate) struct Access {
     origin: Origin,
     host: Arc<str>,
@@ -45,12 +46,22 @@ impl Access {
         config: Arc<BrokerConfig>,
         image: Arc<Image>,
         audit: &Arc<Audit>,
-        (api, version): (&'static str, i16),
+        api: (&'static str, i16),
     ) -> Option<Arc<Self>> {
-        config.authorizer.as_ref()?;
+        config.authorizer.is_some().then(|| Access::unconditional(origin, config, image, audit, api))
+    }
+
+    /// Creates the context even if no authorizer is configured, so that a request's changes can be logged.
+    pub(crate) fn unconditional(
+        origin: &Origin,
+        config: Arc<BrokerConfig>,
+        image: Arc<Image>,
+        audit: &Arc<Audit>,
+        (api, version): (&'static str, i16),
+    ) -> Arc<Self> {
         let (host, audit) = (host(origin).into(), audit.clone());
         let (origin, readable, denied) = (origin.clone(), Mutex::default(), Mutex::default());
-        Some(Arc::new(Access { origin, host, config, image, audit, api, version, readable, denied }))
+        Arc::new(Access { origin, host, config, image, audit, api, version, readable, denied })
     }
 
     /// Returns a copy that uses the ACLs in `image`, so that a long-running request can be authorized again.
@@ -278,8 +289,44 @@ impl AuditedChanges {
     }
 }
 
+impl AuditedChanges {
+    fn error_of(&self, resource: &str) -> Option<ErrorCode> {
+        let code = self.error_codes.get(resource).or(self.error_codes.get(&AuditedChanges::ALL));
+        code.copied().and_then(ErrorCode::from_code)
+    }
+
+    /// Logs the first changes that succeeded or may have, and counts the others. This replaces the audit log if there
+    /// is no authorizer.
+    fn log_summary(&self) {
+        const MAX_LOGGED_CHANGES: usize = 10;
+        let Access { api, host, origin, audit, .. } = &*self.access;
+        // Kafka Streams deletes records continuously, and the deletion of their segments is logged.
+        if *api == "DeleteRecords" {
+            return;
+        }
+        let principal = origin.principal.to_string();
+        let mut changes = self.requested.iter().filter_map(|(resource, change)| match self.error_of(resource) {
+            Some(ErrorCode::None) => Some((resource, change, "OK")),
+            None | Some(ErrorCode::RequestTimedOut) => Some((resource, change, "UNKNOWN")),
+            Some(_) => None,
+        });
+        for (resource, change, outcome) in changes.by_ref().take(MAX_LOGGED_CHANGES) {
+            log_limited!(audit.log_limiter, info, (api, resource, change.to_string()),
+                %api, resource, %change, %outcome, principal, %host, "administrative change");
+        }
+        let changes = changes.count();
+        if changes > 0 {
+            log_limited!(audit.log_limiter, info, (api, &principal, changes),
+                %api, changes, principal, %host, "the same request made more administrative changes");
+        }
+    }
+}
+
 impl Drop for AuditedChanges {
     fn drop(&mut self) {
+        if self.access.config.authorizer.is_none() {
+            return self.log_summary();
+        }
         let (Access { audit, api, .. }, actor) = (&*self.access, self.access.actor());
         let mut logged = HashSet::new();
         // Duplicates are logged once, so a client cannot flood the audit log by repeating a change within a request.
@@ -287,8 +334,7 @@ impl Drop for AuditedChanges {
             self.requested.iter().filter(|(target, change)| logged.insert((target, change.to_string())))
         {
             let details = |outcome| json!({ "api": api, "resource": resource, "change": change, "outcome": outcome });
-            let code = self.error_codes.get(resource).or(self.error_codes.get(&AuditedChanges::ALL));
-            match code.copied().and_then(ErrorCode::from_code) {
+            match self.error_of(resource) {
                 Some(ErrorCode::None) => audit.log_change(&actor, details("OK")),
                 None | Some(ErrorCode::RequestTimedOut) => audit.log_change(&actor, details("UNKNOWN")),
                 Some(error) => audit.log_rejection("request.failed", &actor, || details(error.name())),

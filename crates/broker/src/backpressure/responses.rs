@@ -15,14 +15,26 @@ const HARD_LIMIT_BYTES: usize = 512 * 1024 * 1024;
 const MAX_FETCH_BUDGET: usize = 16 * 1024 * 1024;
 const MIN_FETCH_BUDGET: usize = 256 * 1024;
 
-#[derive(Default)]
 pub(crate) struct ResponseMemory {
+    soft_limit_bytes: usize,
+    hard_limit_bytes: usize,
     bytes: AtomicUsize,
     /// Whether zero-copy fetches are disabled because a segment file could not be read while a response was being sent.
     zero_copy_disabled: AtomicBool,
 }
 
 impl ResponseMemory {
+    /// Lowers the two limits to an eighth and a quarter of the process's memory limit, if it has one.
+    pub(crate) fn new(memory_limit_bytes: Option<u64>) -> Self {
+        let memory_limit = memory_limit_bytes.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX);
+        ResponseMemory {
+            soft_limit_bytes: SOFT_LIMIT_BYTES.min(memory_limit / 8),
+            hard_limit_bytes: HARD_LIMIT_BYTES.min(memory_limit / 4),
+            bytes: AtomicUsize::new(0),
+            zero_copy_disabled: AtomicBool::new(false),
+        }
+    }
+
     pub(crate) fn add(&self, bytes: usize) {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
@@ -36,11 +48,11 @@ impl ResponseMemory {
     }
 
     pub(crate) fn exceeds_soft_limit(&self) -> bool {
-        self.bytes() >= SOFT_LIMIT_BYTES
+        self.bytes() >= self.soft_limit_bytes
     }
 
     pub(crate) fn exceeds_hard_limit(&self) -> bool {
-        self.bytes() >= HARD_LIMIT_BYTES
+        self.bytes() >= self.hard_limit_bytes
     }
 
     /// Returns whether Fetch responses may reference segment files instead of copying the records into memory.
@@ -63,7 +75,7 @@ impl ResponseMemory {
     /// clamped to between 256 KiB and 16 MiB. A few slow consumers therefore barely affect other clients, and many
     /// cannot exhaust memory.
     pub(crate) fn fetch_budget(&self) -> usize {
-        (SOFT_LIMIT_BYTES.saturating_sub(self.bytes()) / 4).clamp(MIN_FETCH_BUDGET, MAX_FETCH_BUDGET)
+        (self.soft_limit_bytes.saturating_sub(self.bytes()) / 4).clamp(MIN_FETCH_BUDGET, MAX_FETCH_BUDGET)
     }
 }
 
@@ -104,7 +116,7 @@ mod tests {
 
     #[test]
     fn slow_consumers_get_shrinking_fetch_budgets() {
-        let memory = ResponseMemory::default();
+        let memory = ResponseMemory::new(None);
         assert_eq!(memory.fetch_budget(), MAX_FETCH_BUDGET);
         memory.add(MAX_FETCH_BUDGET);
         assert!(
@@ -126,7 +138,7 @@ mod tests {
             let batch = reservation.remaining().min(100_000);
             reservation.add(batch);
         }
-        let memory = ResponseMemory::default();
+        let memory = ResponseMemory::new(None);
         let mut all: Vec<_> = (0..100).map(|_| FetchReservation::new(&memory, 2 * MAX_FETCH_BUDGET)).collect();
         assert!(
             all.iter_mut().all(|reservation| reservation.remaining() == MAX_FETCH_BUDGET),

@@ -147,21 +147,23 @@ impl Groups {
         }
         (state.timer_ms, state.is_resized) = (None, true);
         let mut out = Effects::default();
-        match &mut state.group {
+        let removed = match &mut state.group {
             AnyGroup::Classic(group) => group.tick(self.now_ms(), &mut out),
             AnyGroup::Consumer(group) => {
                 let snapshot = self.snapshot(group_id);
-                for (member_id, timeout) in group.tick(&snapshot.view()) {
-                    let cause = match timeout {
-                        MemberTimeout::Session => "session timeout expired",
-                        MemberTimeout::Rebalance => {
-                            "the member did not revoke its partitions or rejoin within the rebalance timeout"
-                        }
-                    };
-                    info!(group = group_id, member_id, "removed member from consumer group: {cause}");
-                }
+                let removed = group.tick(&snapshot.view());
                 state.maybe_downgrade(group_id, &snapshot.view(), self.classic_settings(), true, &mut out);
+                removed
             }
+        };
+        for (member_id, timeout) in removed {
+            let cause = match timeout {
+                MemberTimeout::Session => "session timeout expired",
+                MemberTimeout::Rebalance => {
+                    "the member did not revoke its partitions or rejoin within the rebalance timeout"
+                }
+            };
+            info!(group = group_id, member_id, "removed member from consumer group: {cause}");
         }
         self.apply_effects(&loaded, state, out);
     }

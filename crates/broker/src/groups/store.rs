@@ -1,9 +1,11 @@
 //! Writes a group's state changes to the metadata log, one write at a time.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_coordinator::Effects;
+use chronik_metadata::Image;
 use chronik_metadata::error::{GroupError, LimitError};
 use chronik_metadata::record::GroupRecord;
 use chronik_metadata::request::{Request, Response, StoreConsumerGroup, StoreGroup};
@@ -18,6 +20,9 @@ use crate::log_limit::log_limited;
 /// Maximum number of retries of a write that the controller rejects because it is overloaded.
 const MAX_BUSY_RETRIES: u32 = 40;
 const BUSY_RETRY_BACKOFF: Duration = Duration::from_millis(50);
+
+/// The maximum number of joined members, and of removed members, that one log event names.
+const MAX_LOGGED_MEMBERS: usize = 5;
 
 /// The next change of a group's state to write to the metadata log.
 enum GroupWrite {
@@ -107,7 +112,70 @@ async fn store_generation(
     result
 }
 
+/// The members that one write adds to a group or removes from it.
+struct MembershipChange {
+    /// The generation of a classic group, or the epoch of a consumer group.
+    epoch: i32,
+    /// The client ID and host of each new member.
+    joined: Vec<String>,
+    /// The IDs of the members that left or timed out.
+    removed: Vec<String>,
+}
+
+impl MembershipChange {
+    /// Compares a write with the group in `image`. Returns `None` if the members stay the same.
+    fn of(image: &Image, group_id: &str, request: &Request) -> Option<Self> {
+        let group = image.group(group_id);
+        let stored = || -> BTreeSet<&str> {
+            let classic = group.and_then(|group| group.generation.as_ref()).into_iter().flat_map(|g| &g.members);
+            let consumer = group.and_then(|group| group.consumer.as_ref()).into_iter().flat_map(|g| g.members());
+            classic.map(|member| &*member.member_id).chain(consumer.map(|member| &*member.member_id)).collect()
+        };
+        let change = match request {
+            Request::StoreGroup(StoreGroup { group }) => {
+                let mut absent = stored();
+                let joined = group.members.iter().filter(|member| !absent.remove(&*member.member_id));
+                let joined = joined.map(|member| format!("{}{}", member.client_id, member.client_host)).collect();
+                let removed = absent.into_iter().map(str::to_owned).collect();
+                MembershipChange { epoch: group.generation, joined, removed }
+            }
+            Request::StoreConsumerGroup(changes) => {
+                // Most writes only advance epochs, and must not take time in proportion to the size of the group.
+                let mut candidates = changes.members.iter().filter(|member| member.previous_epoch <= 0).peekable();
+                let known = if candidates.peek().is_some() { stored() } else { BTreeSet::new() };
+                let joined = candidates.filter(|member| !known.contains(&*member.member_id));
+                let joined = joined.map(|member| format!("{}{}", member.client_id, member.client_host)).collect();
+                MembershipChange { epoch: changes.epochs.epoch, joined, removed: changes.removed.clone() }
+            }
+            _ => return None,
+        };
+        (!change.joined.is_empty() || !change.removed.is_empty()).then_some(change)
+    }
+
+    fn log(&self, groups: &Groups, group: &str) {
+        let MembershipChange { epoch, joined, removed } = self;
+        let summary = |members: &[String]| match members.split_at_checked(MAX_LOGGED_MEMBERS) {
+            Some((named, others)) if !others.is_empty() => {
+                Some(format!("{} and {} more", named.join(", "), others.len()))
+            }
+            _ => (!members.is_empty()).then(|| members.join(", ")),
+        };
+        let (joined, removed) = (summary(joined), summary(removed));
+        log_limited!(
+            groups.env.log_limiter,
+            info,
+            (group, epoch),
+            group,
+            epoch,
+            joined,
+            removed,
+            "the members of a group changed"
+        );
+    }
+}
+
 async fn write(groups: &Groups, group_id: &str, since: Offset, request: Request) -> Result<(), ErrorCode> {
+    let change = MembershipChange::of(&groups.controller.image(), group_id, &request);
     let result = match submit_with_retries(groups, since, request).await {
         Ok(Response::StoreGroup(result) | Response::StoreConsumerGroup(result)) => result,
         Ok(other) => unreachable!("internal error: wrong response type for a group state update: {other:?}"),
@@ -126,7 +194,10 @@ async fn write(groups: &Groups, group_id: &str, since: Offset, request: Request)
         }
     };
     match result {
-        Ok(()) => return Ok(()),
+        Ok(()) => {
+            change.inspect(|change| change.log(groups, group_id));
+            return Ok(());
+        }
         Err(GroupError::NotCoordinator) => return Err(ErrorCode::NotCoordinator),
         Err(GroupError::Limit(LimitError::EntryBytes(limit_bytes))) => log_limited!(
             groups.env.log_limiter,

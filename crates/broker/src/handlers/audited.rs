@@ -37,7 +37,7 @@ macro_rules! audit {
     (|$request:ident, $access:pat_param| $changes:expr, |$response:ident, $requested:pat_param| $codes:expr) => {
         Some(Audit {
             changes: |$request, $access| $changes.into_iter().take(MAX_CHANGES + 1).collect(),
-            error_codes: |$response, $requested| Vec::from_iter($codes),
+            error_codes: |$response, $requested| $codes.into_iter().take(MAX_CHANGES + 1).collect(),
         })
     };
 }
@@ -45,34 +45,40 @@ macro_rules! audit {
 pub(crate) use audit;
 
 impl<R: Request<Response: 'static> + 'static> Audit<R> {
-    /// Extends the finisher of a request, so that it logs the changes and their results. If the finisher is dropped
-    /// without being called, the results are logged as unknown.
+    /// Starts tracking the changes of a request for the audit log.
     ///
     /// # Errors
     ///
     /// Returns the reason for closing the connection if the request has more than [`MAX_CHANGES`] changes.
-    pub(super) fn attach(self, allowed: Allowed<R>, access: &Arc<Access>) -> Result<Allowed<R>, String> {
+    pub(super) fn track(&self, request: &R, access: &Arc<Access>) -> Result<AuditedChanges, String> {
+        let requested = (self.changes)(request, access);
+        if requested.len() > MAX_CHANGES {
+            return Err(format!(
+                "admin request from {} rejected: it exceeds the limit of {MAX_CHANGES} changes per request; split it \
+                 into smaller requests",
+                access.principal()
+            ));
+        }
+        Ok(AuditedChanges::new(access, requested))
+    }
+
+    /// Starts tracking the changes of a request of any size. Those beyond [`MAX_CHANGES`] are not counted.
+    pub(super) fn track_unlimited(&self, request: &R, access: &Arc<Access>) -> AuditedChanges {
+        AuditedChanges::new(access, (self.changes)(request, access))
+    }
+
+    /// Extends the finisher of a request, so that it logs the changes and their results. If the finisher is dropped
+    /// without being called, the results are logged as unknown.
+    pub(super) fn attach(self, allowed: Allowed<R>, mut changes: AuditedChanges) -> Allowed<R> {
         let Allowed { request, finisher } = allowed;
-        let mut changes = track(access, (self.changes)(&request, access))?;
-        Ok(Allowed::with(request, move |response| {
+        Allowed::with(request, move |response| {
             changes.record_results((self.error_codes)(response, changes.requested()));
             drop(changes);
             if let Some(finish) = finisher {
                 finish(response);
             }
-        }))
+        })
     }
-}
-
-fn track(access: &Arc<Access>, requested: Vec<Change>) -> Result<AuditedChanges, String> {
-    if requested.len() > MAX_CHANGES {
-        return Err(format!(
-            "admin request from {} rejected: it exceeds the limit of {MAX_CHANGES} changes per request; split it \
-             into smaller requests",
-            access.principal()
-        ));
-    }
-    Ok(AuditedChanges::new(access, requested))
 }
 
 /// Truncates a name to 256 characters. This bounds the audit log's size, because one name can be repeated in an event

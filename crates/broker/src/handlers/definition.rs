@@ -171,6 +171,7 @@ impl<R> Permit<R> {
 type Authorized<R> = (Permit<R>, Finisher<<R as Request>::Response>);
 
 /// Runs the guard of a request and starts auditing it, if an authorizer is configured (`access` is not `None`).
+/// Otherwise the changes of an audited API are logged with the context that `unconditional` returns.
 ///
 /// # Errors
 ///
@@ -178,14 +179,21 @@ type Authorized<R> = (Permit<R>, Finisher<<R as Request>::Response>);
 pub(crate) fn authorize<R: Handler>(
     request: R,
     access: Option<&Arc<Access>>,
+    unconditional: &dyn Fn() -> Arc<Access>,
 ) -> Result<Authorized<R>, Outcome<R::Response>> {
-    let Some(access) = access else { return Ok((Permit(request), None)) };
-    let mut allowed = R::GUARD(request, access).map_err(|response| response.finish(None))?;
+    let mut allowed = match access {
+        Some(access) => R::GUARD(request, access).map_err(|response| response.finish(None))?,
+        None => Allowed::whole(request),
+    };
     // The constant condition avoids compiling `attach` for the APIs that are not audited.
     if const { R::AUDIT.is_some() }
         && let Some(audit) = R::AUDIT
     {
-        allowed = audit.attach(allowed, access).map_err(Outcome::Close)?;
+        let changes = match access {
+            Some(access) => audit.track(&allowed.request, access).map_err(Outcome::Close)?,
+            None => audit.track_unlimited(&allowed.request, &unconditional()),
+        };
+        allowed = audit.attach(allowed, changes);
     }
     let Allowed { request, finisher } = allowed;
     Ok((Permit(request), finisher))

@@ -36,12 +36,18 @@ struct Credentials {
 }
 
 impl Caller {
-    /// Authenticates the client and checks that it has Describe permission on the cluster.
+    /// Authenticates the client and checks that it has Describe permission on the cluster. `request` names the endpoint
+    /// in the audit log.
     ///
     /// # Errors
     ///
     /// Returns 401 if the credentials are missing or invalid, and 403 if the permission is denied.
-    pub(super) async fn authorize(mut self, headers: &HeaderMap, image: Arc<Image>) -> Result<(), StatusCode> {
+    pub(super) async fn authorize(
+        mut self,
+        headers: &HeaderMap,
+        image: Arc<Image>,
+        request: &'static str,
+    ) -> Result<(), StatusCode> {
         let config = self.network.settings.config();
         if let Some(sasl) = config.listeners.get(self.origin.listener).and_then(|listener| listener.sasl.as_ref()) {
             let credentials = Credentials::from_headers(headers).ok_or(StatusCode::UNAUTHORIZED)?;
@@ -51,7 +57,7 @@ impl Caller {
             };
             self.origin.principal = Arc::new(principal);
         }
-        let access = Access::new(&self.origin, config, image, &self.network.audit, ("GET /metrics", 0));
+        let access = Access::new(&self.origin, config, image, &self.network.audit, (request, 0));
         match access.is_none_or(|access| access.authorize_cluster(Operation::Describe)) {
             true => Ok(()),
             false => Err(StatusCode::FORBIDDEN),

@@ -3,6 +3,11 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use chronik_protocol::messages::{FetchRequest, ProduceRequest};
+use chronik_protocol::request::Request;
+use chronik_protocol::{api, error};
+
+use super::MonitoredBroker;
 use super::exposition::{Exposition, MetricType};
 use super::snapshot::{OffsetRow, PartitionRow, Snapshot};
 use crate::metrics::TopicTraffic;
@@ -174,7 +179,7 @@ pub(super) fn write_jmx_metrics(text: &mut Exposition, snapshot: &Snapshot, requ
     traffic("messagesin", "Number of records produced to the topic", |t| &t.records_in);
     traffic("bytesin", "Bytes produced to the topic", |t| &t.bytes_in);
     traffic("bytesout", "Bytes sent to consumers of the topic", |t| &t.bytes_out);
-    let gauges: [(&str, &str, u64); 9] = [
+    let gauges: [(&str, &str, u64); 11] = [
         (
             "server_replicamanager_partitioncount",
             "Number of partition replicas assigned to this broker",
@@ -183,12 +188,22 @@ pub(super) fn write_jmx_metrics(text: &mut Exposition, snapshot: &Snapshot, requ
         ("server_replicamanager_leadercount", "Number of partitions that this broker leads", snapshot.counts.led_here),
         (
             "server_replicamanager_underreplicatedpartitions",
-            "Number of partitions in the cluster with fewer in-sync replicas than their replication factor",
+            "Number of partitions that this broker leads with fewer in-sync replicas than their replication factor",
             snapshot.counts.under_replicated,
         ),
         (
+            "server_replicamanager_underminisrpartitioncount",
+            "Number of partitions that this broker leads with fewer in-sync replicas than min.insync.replicas",
+            snapshot.counts.under_min_isr,
+        ),
+        (
+            "server_replicamanager_atminisrpartitioncount",
+            "Number of partitions that this broker leads with exactly min.insync.replicas in-sync replicas",
+            snapshot.counts.at_min_isr,
+        ),
+        (
             "server_replicamanager_reassigningpartitions",
-            "Number of partitions in the cluster that are being reassigned",
+            "Number of partitions that this broker leads and that are being reassigned",
             snapshot.counts.reassigning,
         ),
         (
@@ -249,4 +264,23 @@ pub(super) fn write_jmx_metrics(text: &mut Exposition, snapshot: &Snapshot, requ
         text.sample_with_suffix("_sum", &[("request", &row.api)], row.sum_ms);
         text.sample_with_suffix("_count", &[("request", &row.api)], row.count);
     }
+}
+
+/// Writes the counters of error responses and failed authentications.
+pub(super) fn write_error_metrics(text: &mut Exposition, broker: &MonitoredBroker) {
+    let errors = broker.metrics.errors.lock().clone();
+    text.family("kafka_network_requestmetrics_errors", MetricType::Counter, "Number of errors in responses");
+    for (&(api_key, code), count) in &errors {
+        let api = api::by_key(api_key).map_or("", |api| api.name);
+        text.sample(&[("request", &api), ("error", &error::name_of(code))], count);
+    }
+    for (name, api_key) in [("produce", ProduceRequest::KEY), ("fetch", FetchRequest::KEY)] {
+        let count: u64 = errors.iter().filter(|((key, _), _)| *key == api_key).map(|(_, count)| count).sum();
+        let help = format!("Number of errors in responses to {name} requests");
+        text.family(&format!("kafka_server_brokertopicmetrics_failed{name}requests"), MetricType::Counter, &help)
+            .sample(&[], count);
+    }
+    let help = "Number of failed TLS handshakes and SASL or HTTP authentications";
+    text.family("kafka_server_socket_server_metrics_failed_authentication", MetricType::Counter, help)
+        .sample(&[], broker.audit.failed_authentications.get());
 }

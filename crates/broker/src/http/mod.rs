@@ -1,13 +1,15 @@
-//! The HTTP server for health checks (`/livez`, `/readyz`) and Prometheus metrics (`/metrics`).
+//! The HTTP server for health checks (`/livez`, `/readyz`, `/safe-to-stop`) and Prometheus metrics (`/metrics`).
 
 mod caller;
 mod exposition;
+mod health;
 mod kafka;
 mod quorum;
 mod scrape;
 mod server;
 mod snapshot;
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -24,6 +26,7 @@ use tokio::sync::Mutex;
 use self::caller::Caller;
 use self::exposition::Format;
 use self::snapshot::AppendTimes;
+use crate::audit::Audit;
 use crate::backpressure::{RequestMemory, ResponseMemory};
 use crate::directory::DataDir;
 use crate::groups::Groups;
@@ -55,7 +58,10 @@ pub(crate) struct MonitoredBroker {
     /// Lock that lets only one metrics scrape at a time scan the partition logs, because the scan occupies a thread of
     /// the blocking pool.
     pub(crate) log_scan_lock: Arc<Mutex<()>>,
+    pub(crate) audit: Arc<Audit>,
     pub(crate) state: SharedState,
+    /// Whether a readiness probe has found all of this broker's replicas in sync.
+    pub(crate) has_caught_up: AtomicBool,
     /// The record append times that the previous scrape looked up, cached for computing consumer lag in seconds.
     pub(crate) append_times: parking_lot::Mutex<AppendTimes>,
 }
@@ -63,7 +69,7 @@ pub(crate) struct MonitoredBroker {
 /// The state of the HTTP server. It is empty until the broker has loaded the cluster metadata.
 pub(crate) type HttpState = Arc<OnceLock<Arc<MonitoredBroker>>>;
 
-/// The response of `/readyz` and `/metrics` until the cluster metadata is loaded.
+/// The response of all endpoints except `/livez` until the cluster metadata is loaded.
 const STARTING: (StatusCode, &str) = (StatusCode::SERVICE_UNAVAILABLE, "starting: waiting for cluster metadata\n");
 
 /// Spawns a task that serves HTTP until the broker stops.
@@ -71,6 +77,7 @@ pub(crate) fn serve(network: &Arc<Network>, broker: &HttpState, listener: Box<dy
     let routes = Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
+        .route("/safe-to-stop", get(safe_to_stop))
         .route("/metrics", get(metrics))
         .layer(middleware::from_fn_with_state(network.clone(), check_host))
         .with_state(broker.clone());
@@ -94,15 +101,32 @@ async fn livez() -> &'static str {
     "ok\n"
 }
 
-/// Handles the readiness probe. Returns 503 with the reason if the broker rejects writes, is starting or stopping, or
-/// is fenced or isolated.
-async fn readyz(State(broker): State<HttpState>) -> (StatusCode, String) {
-    let Some(broker) = broker.get() else { return (STARTING.0, STARTING.1.to_owned()) };
-    let disk_reason = broker.dir.health().unready_reason();
-    match disk_reason.or(broker.state.get().unready_reason()) {
-        Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
-        None => (StatusCode::OK, "ready\n".to_owned()),
+async fn readyz(State(broker): State<HttpState>) -> Response {
+    broker.get().map_or_else(|| STARTING.into_response(), |broker| health::readiness(broker).into_response())
+}
+
+async fn safe_to_stop(
+    State(broker): State<HttpState>,
+    Extension(caller): Extension<Option<Caller>>,
+    headers: HeaderMap,
+) -> Response {
+    let Some(broker) = broker.get() else { return STARTING.into_response() };
+    match deny(broker, caller, &headers, "GET /safe-to-stop").await {
+        Some(denial) => denial,
+        None => health::stop_safety(broker).await.into_response(),
     }
+}
+
+/// Returns the error response if the caller may not see the names of topics and groups.
+async fn deny(
+    broker: &MonitoredBroker,
+    caller: Option<Caller>,
+    headers: &HeaderMap,
+    request: &'static str,
+) -> Option<Response> {
+    let status = caller?.authorize(headers, broker.controller.image(), request).await.err()?;
+    let body = "this endpoint requires an authenticated user with Describe permission on the cluster\n";
+    Some((status, [(header::WWW_AUTHENTICATE, "Basic realm=\"chronik\"")], body).into_response())
 }
 
 async fn metrics(
@@ -111,11 +135,8 @@ async fn metrics(
     headers: HeaderMap,
 ) -> Response {
     let Some(broker) = broker.get() else { return STARTING.into_response() };
-    if let Some(caller) = caller
-        && let Err(status) = caller.authorize(&headers, broker.controller.image()).await
-    {
-        let body = "reading metrics requires an authenticated user with Describe permission on the cluster\n";
-        return (status, [(header::WWW_AUTHENTICATE, "Basic realm=\"chronik\"")], body).into_response();
+    if let Some(denial) = deny(broker, caller, &headers, "GET /metrics").await {
+        return denial;
     }
     let format = Format::from_accept_header(headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()));
     let collect = async {

@@ -37,6 +37,9 @@ pub(super) fn render(broker: &MonitoredBroker, format: Format) -> String {
     }
     kafka::write_exporter_metrics(&mut text, &snapshot);
     kafka::write_jmx_metrics(&mut text, &snapshot, &request_rows(&broker.metrics));
+    kafka::write_error_metrics(&mut text, broker);
+    text.family("chronik_build_info", MetricType::Gauge, "Always 1; the label gives the version of this node")
+        .sample(&[("version", &env!("CARGO_PKG_VERSION"))], 1);
     quorum::render(&mut text, broker, &snapshot);
     text.finish()
 }
@@ -77,6 +80,11 @@ fn render_chronik_metrics(broker: &MonitoredBroker, snapshot: &Snapshot) -> Stri
         "Bytes of record batches sent to consumers",
         Unit::Bytes,
         metrics.bytes_out.clone(),
+    );
+    registry.register(
+        "throttled_requests",
+        "Number of requests after which a client was throttled because of a quota",
+        metrics.throttled_requests.clone(),
     );
     registry.register(
         "fetch_partition_checks",

@@ -34,10 +34,13 @@ pub(super) struct Snapshot {
     pub(super) omitted: u64,
 }
 
+/// Numbers of partitions. As in Kafka, all except `offline` count only the partitions that this broker leads.
 #[derive(Clone, Copy, Default)]
 pub(super) struct PartitionCounts {
     pub(super) led_here: u64,
     pub(super) under_replicated: u64,
+    pub(super) under_min_isr: u64,
+    pub(super) at_min_isr: u64,
     pub(super) reassigning: u64,
     pub(super) offline: u64,
 }
@@ -116,19 +119,25 @@ impl Snapshot {
             isr_shrinks: broker.partitions.metrics().isr_shrinks.load(Ordering::Relaxed),
             isr_expands: broker.partitions.metrics().isr_expands.load(Ordering::Relaxed),
             omitted: omitted + offsets_omitted,
-            counts: count_partitions(&image, broker.settings.node_id()),
+            counts: count_partitions(&image, broker.settings.node_id(), broker.settings.config().min_insync_replicas),
             image,
         }
     }
 }
 
-fn count_partitions(image: &Image, node_id: BrokerId) -> PartitionCounts {
+fn count_partitions(image: &Image, node_id: BrokerId, default_min_isr: usize) -> PartitionCounts {
     let mut counts = PartitionCounts::default();
-    for partition in image.topics().flat_map(|topic| topic.partitions()) {
-        counts.led_here += u64::from(partition.leader == node_id);
-        counts.under_replicated += u64::from(partition.isr().len() < partition.replication_factor());
-        counts.reassigning += u64::from(partition.is_reassigning());
-        counts.offline += u64::from(partition.leader < 0);
+    for topic in image.topics() {
+        let min_isr = image.min_insync_replicas_or(topic.name(), default_min_isr);
+        counts.offline += topic.partitions().iter().filter(|partition| partition.leader < 0).count() as u64;
+        for partition in topic.partitions().iter().filter(|partition| partition.leader == node_id) {
+            let (in_sync, replication_factor) = (partition.isr().len(), partition.replication_factor());
+            counts.led_here += 1;
+            counts.under_replicated += u64::from(in_sync < replication_factor);
+            counts.under_min_isr += u64::from(in_sync < min_isr.min(replication_factor));
+            counts.at_min_isr += u64::from(in_sync == min_isr.min(replication_factor));
+            counts.reassigning += u64::from(partition.is_reassigning());
+        }
     }
     counts
 }

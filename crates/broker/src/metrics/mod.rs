@@ -3,10 +3,12 @@
 mod logs;
 mod recent;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use chronik_protocol::api;
+use chronik_protocol::{Encodable, api};
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -37,6 +39,9 @@ pub(crate) struct Metrics {
     /// request.
     pub(crate) requests: Vec<ApiStats>,
     pub(crate) request_durations: Family<ApiLabel, Histogram, fn() -> Histogram>,
+    /// The number of error codes in responses, by API key and error code.
+    pub(crate) errors: Mutex<BTreeMap<(i16, i16), u64>>,
+    pub(crate) throttled_requests: Counter,
     pub(crate) records_in: Counter,
     pub(crate) bytes_in: Counter,
     pub(crate) bytes_out: Counter,
@@ -63,6 +68,8 @@ impl Default for Metrics {
         Metrics {
             requests,
             request_durations: family,
+            errors: Mutex::default(),
+            throttled_requests: Counter::default(),
             records_in: Counter::default(),
             bytes_in: Counter::default(),
             bytes_out: Counter::default(),
@@ -80,6 +87,11 @@ impl Metrics {
             row.sum_ns.fetch_add(elapsed.as_nanos() as u64, Ordering::Relaxed);
             row.recent.observe(elapsed);
         }
+    }
+
+    /// Counts the errors in a response. As in Kafka, each topic or partition with an error counts.
+    pub(crate) fn record_errors(&self, api_key: i16, response: &dyn Encodable) {
+        response.visit_errors(&mut |code| *self.errors.lock().entry((api_key, code)).or_default() += 1);
     }
 
     /// Starts a new window for the latency quantiles. Must be called once per [`WINDOW`].

@@ -720,7 +720,8 @@ impl Connection {
         }
         if !self.output.is_empty() && self.network.responses.exceeds_hard_limit() {
             return Some(StopReason::Rejected(
-                "the client stopped reading its responses while the broker's unsent responses exceed 512 MiB".into(),
+                "the client stopped reading its responses while the broker's unsent responses exceed their limit"
+                    .into(),
             ));
         }
         self.end_of_input.take().or_else(|| self.closing.take())

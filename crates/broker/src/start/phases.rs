@@ -99,7 +99,7 @@ pub(super) async fn listen(
         peers,
         quotas: Arc::new(ClientQuotas::new(config)),
         requests: Arc::new(RequestMemory::new(config.queued_max_request_bytes)),
-        responses: Arc::new(ResponseMemory::default()),
+        responses: Arc::new(ResponseMemory::new(config.memory_limit_bytes)),
         connections: Arc::new(Connections::new(env.tasks.open_file_limit(), config)),
         stop,
         settings,
@@ -251,7 +251,9 @@ impl Node {
             responses: responses.clone(),
             metrics: metrics.clone(),
             log_scan_lock: log_scan_lock.clone(),
+            audit: audit.clone(),
             state: state.clone(),
+            has_caught_up: false.into(),
             append_times: Default::default(),
         });
         // Nothing else sets the state of the HTTP server, so the call cannot fail.

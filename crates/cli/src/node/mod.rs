@@ -1,6 +1,7 @@
-//! `chronik node list|drain|remove`: lists the nodes of a cluster and takes a node out of service.
+//! `chronik node list|safe-to-stop|drain|remove`: lists the nodes of a cluster and takes a node out of service.
 
 mod drain;
+mod safe_to_stop;
 
 use chronik_client::{Client, ClientError};
 use clap::{Args as ClapArgs, Subcommand};
@@ -23,6 +24,9 @@ pub struct Args {
 enum Command {
     /// List nodes with their quorum role, state, and leader and replica counts
     List,
+    /// Check that the metadata quorum and all partitions stay available if a node stops. Exits with 1 and lists the
+    /// affected partitions if they do not
+    SafeToStop(safe_to_stop::SafeToStop),
     /// Move a node's replicas, partition leadership and group coordination to other nodes, and assign it no new
     /// partitions
     Drain(drain::Drain),
@@ -41,6 +45,7 @@ pub async fn run(args: Args) -> Result<(), CliError> {
     let mut client = args.common.client()?;
     match args.command {
         Command::List => list(&mut client, args.common.output).await,
+        Command::SafeToStop(check) => check.run(&mut client, args.common.output).await,
         Command::Drain(drain) => drain.run(&mut client, args.common.output).await,
         Command::Remove(remove) => run_remove(&mut client, args.common.output, &remove).await,
     }

@@ -140,6 +140,25 @@ fn common_container_configs_resolve_to_expected_listeners() {
     }
 }
 
+/// Three brokers with such variables would form three clusters, and clients would scatter their records across them.
+#[test]
+fn zookeeper_without_quorum_settings_is_rejected_with_the_replacement() {
+    let zookeeper = [
+        ("KAFKA_BROKER_ID", "1"),
+        ("KAFKA_ZOOKEEPER_CONNECT", "zookeeper:2181"),
+        ("KAFKA_ADVERTISED_LISTENERS", "OUTSIDE://localhost:9092,INSIDE://kafka1:29092"),
+        ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "INSIDE:PLAINTEXT,OUTSIDE:PLAINTEXT"),
+        ("KAFKA_INTER_BROKER_LISTENER_NAME", "INSIDE"),
+    ];
+    let error = resolve_in_container(&zookeeper).expect_err("the configuration should be rejected");
+    for part in ["KAFKA_ZOOKEEPER_CONNECT", "INSIDE listener", "controller.quorum.bootstrap.servers=kafka1:29092,"] {
+        assert!(error.contains(part), "{error}");
+    }
+    let servers = [("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", "kafka1:29092,kafka2:29092,kafka3:29092")];
+    let config = resolve_in_container(&[&zookeeper[..], &servers].concat()).expect("the remedy should be accepted");
+    assert_eq!(config.quorum.peers.len(), 3);
+}
+
 /// Each test case sets a security option that is unsupported or that no listener uses, so it must be rejected.
 #[test]
 fn unsupported_security_settings_are_rejected_with_remedy() {

@@ -1,6 +1,7 @@
 //! Timeouts of classic groups: sessions, pending member IDs, and the join and sync phases.
 
 use super::{ClassicGroup, ClassicState, Effects, JoinDeadline};
+use crate::consumer::MemberTimeout;
 
 impl ClassicGroup {
     /// Returns when [`ClassicGroup::tick`] must be called next, or `None` if no timeout is running. Any other operation
@@ -16,14 +17,18 @@ impl ClassicGroup {
     }
 
     /// Processes the timeouts that have expired by `now_ms`: removes expired members and pending IDs, and ends the join
-    /// phase if its deadline has passed.
-    pub fn tick(&mut self, now_ms: i64, out: &mut Effects) {
+    /// phase if its deadline has passed. Returns the ID of each removed member, and which timeout expired.
+    pub fn tick(&mut self, now_ms: i64, out: &mut Effects) -> Vec<(String, MemberTimeout)> {
         if self.state == ClassicState::Dead {
-            return;
+            return Vec::new();
         }
+        let has_expired = |deadline_ms: Option<i64>| deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms);
+        let timeout =
+            |deadline_ms| if has_expired(deadline_ms) { MemberTimeout::Session } else { MemberTimeout::Rebalance };
+        let mut removed: Vec<_> =
+            self.members.iter().map(|(id, member)| (id.clone(), timeout(member.deadline_ms()))).collect();
         let members_before = self.members.len();
         self.pending.retain(|_, deadline_ms| *deadline_ms > now_ms);
-        let has_expired = |deadline_ms: Option<i64>| deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms);
         let expired = self.members.iter().filter(|(_, member)| has_expired(member.deadline_ms()));
         let mut expired: Vec<_> = expired.map(|(id, _)| id.clone()).collect();
         if self.sync_deadline.is_some_and(|deadline_ms| deadline_ms <= now_ms) {
@@ -35,6 +40,8 @@ impl ClassicGroup {
         }
         self.after_removal(now_ms, members_before, out);
         self.end_join_if_due(now_ms, out);
+        removed.retain(|(id, _)| !self.members.contains_key(id));
+        removed
     }
 
     pub(super) fn end_join_if_due(&mut self, now_ms: i64, out: &mut Effects) {

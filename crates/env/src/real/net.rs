@@ -1,7 +1,7 @@
 //! The [`Net`] implementation for TCP.
 
 use std::io;
-use std::net::{Shutdown, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -66,9 +66,14 @@ pub struct RealNet;
 impl Net for RealNet {
     /// Binds with `SO_REUSEADDR`, so that a restarted broker does not have to wait for old connections to time out.
     /// Must be called from within an async runtime.
+    ///
+    /// As in Java, both `0.0.0.0` and `::` accept IPv4 and IPv6 connections, unless the system has no IPv6.
     fn bind(&self, addr: SocketAddr, options: ListenOptions) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
-            let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
+            let (socket, bound) = match addr.ip().is_unspecified().then(dual_stack_socket) {
+                Some(Ok(socket)) => (socket, SocketAddr::from((Ipv6Addr::UNSPECIFIED, addr.port()))),
+                _ => (Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?, addr),
+            };
             socket.set_reuse_address(true)?;
             // Accepted connections inherit both buffer sizes. They are set before listening because the receive buffer
             // limits the window that the TCP handshake negotiates.
@@ -78,10 +83,15 @@ impl Net for RealNet {
             if let Some(bytes) = options.receive_buffer_bytes {
                 socket.set_recv_buffer_size(bytes as usize)?;
             }
-            socket.bind(&addr.into())?;
+            socket.bind(&bound.into())?;
             socket.listen(i32::try_from(options.backlog.unwrap_or(DEFAULT_BACKLOG)).unwrap_or(i32::MAX))?;
             socket.set_nonblocking(true)?;
-            Ok(Box::new(RealListener(TcpListener::from_std(socket.into())?)) as Box<dyn Listener>)
+            let socket = TcpListener::from_std(socket.into())?;
+            let mut address = socket.local_addr()?;
+            if addr.ip() == Ipv4Addr::UNSPECIFIED {
+                address.set_ip(addr.ip());
+            }
+            Ok(Box::new(RealListener { socket, address }) as Box<dyn Listener>)
         })
     }
 
@@ -100,6 +110,18 @@ impl Net for RealNet {
     fn resolve<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async move { Ok(tokio::net::lookup_host((host, port)).await?.collect()) })
     }
+}
+
+fn dual_stack_socket() -> io::Result<Socket> {
+    let socket = Socket::new(Domain::IPV6, Type::STREAM, Some(Protocol::TCP))?;
+    socket.set_only_v6(false)?;
+    Ok(socket)
+}
+
+/// Converts the IPv4-mapped address that a dual-stack socket reports for an IPv4 connection.
+fn canonical(mut address: SocketAddr) -> SocketAddr {
+    address.set_ip(address.ip().to_canonical());
+    address
 }
 
 impl Stream for TcpStream {
@@ -138,11 +160,15 @@ impl Stream for TcpStream {
     }
 }
 
-struct RealListener(TcpListener);
+struct RealListener {
+    socket: TcpListener,
+    /// The configured IP address and the bound port.
+    address: SocketAddr,
+}
 
 impl Listener for RealListener {
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.0.local_addr()
+        Ok(self.address)
     }
 
     /// Waits for the next connection, skipping any that closed before setup completed. The listener remains usable
@@ -150,7 +176,7 @@ impl Listener for RealListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Incoming>>> {
         Box::pin(async move {
             loop {
-                match self.0.accept().await {
+                match self.socket.accept().await {
                     Ok((stream, peer)) => {
                         if let Ok(incoming) = AcceptedStream::new(stream, peer) {
                             return Ok(Box::new(incoming) as Box<dyn Incoming>);
@@ -176,7 +202,7 @@ struct AcceptedStream {
 impl AcceptedStream {
     fn new(stream: TcpStream, peer: SocketAddr) -> io::Result<Self> {
         stream.set_nodelay(true)?;
-        let local = stream.local_addr()?;
+        let (peer, local) = (canonical(peer), canonical(stream.local_addr()?));
         Ok(AcceptedStream { socket: Arc::new(Mutex::new(Some(stream))), peer, local })
     }
 

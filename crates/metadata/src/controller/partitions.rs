@@ -48,7 +48,7 @@ impl EntryBuilder<'_> {
         let added = request.count - current;
         self.check_partition_limits(request.count as usize, added as usize)?;
         let replicas = match request.assignments {
-            None => placement::place(&self.image, added as usize, replication_factor)?,
+            None => placement::place(&self.image, topic.partitions(), added as usize, replication_factor)?,
             Some(assignments) if assignments.len() != added as usize => {
                 return Err(AssignmentError::PartitionCountMismatch {
                     assignments: assignments.len(),

@@ -138,7 +138,7 @@ impl EntryBuilder<'_> {
         }
         // The limits are checked before placement so that a huge partition count is rejected without doing any work.
         self.check_partition_limits(num_partitions as usize, num_partitions as usize)?;
-        Ok(placement::place(&self.image, num_partitions as usize, replication_factor as usize)?)
+        Ok(placement::place(&self.image, &[], num_partitions as usize, replication_factor as usize)?)
     }
 
     fn check_assignments(

@@ -11,6 +11,8 @@ use super::partition::{Partition, Partitions};
 pub struct BrokerLoad {
     /// The number of partitions that the broker leads.
     pub leaders: u64,
+    /// The number of partitions whose first replica is on the broker. Unlike `leaders`, a failover does not change it.
+    pub preferred_leaders: u64,
     /// The number of replicas assigned to the broker, including leaders.
     pub replicas: u64,
 }
@@ -56,6 +58,9 @@ impl BrokerLoads {
         };
         for replica in partition.replicas() {
             update(*replica, &|load| change(&mut load.replicas));
+        }
+        if let Some(preferred) = partition.replicas().first() {
+            update(*preferred, &|load| change(&mut load.preferred_leaders));
         }
         if partition.leader >= 0 {
             update(partition.leader, &|load| change(&mut load.leaders));

@@ -73,7 +73,7 @@ fn replica_on_unavailable_broker_still_occupies_its_rack() {
 #[test]
 fn existing_load_counts_toward_the_balance() {
     let mut nodes = nodes(&["", ""]);
-    nodes[1].load = BrokerLoad { replicas: 4, leaders: 4 };
+    nodes[1].load = BrokerLoad { replicas: 4, leaders: 4, preferred_leaders: 4 };
     let mut partitions = vec![PartitionReplicas { replicas: vec![BrokerId(1)], bytes: 1 }; 4];
     balance(&nodes, &mut partitions);
     assert!(partitions.iter().all(|partition| partition.replicas == [1]), "{partitions:?}");

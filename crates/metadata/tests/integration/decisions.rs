@@ -525,7 +525,33 @@ fn placement_balances_brokers_and_racks() {
             locations.dedup();
             assert_eq!(locations.len(), 3, "{partition:?}");
         }
-        assert_eq!(placement::place(image, 50, 3), placement::place(&image.clone(), 50, 3));
+        assert_eq!(placement::place(image, &[], 50, 3), placement::place(&image.clone(), &[], 50, 3));
+    }
+}
+
+/// A broker that has just restarted leads nothing, and a new one has no replicas. Neither may get a whole topic.
+#[test]
+fn new_topic_is_spread_evenly_whatever_the_load_of_the_brokers() {
+    for (brokers, replication_factor) in [(3, 3), (4, 2), (5, 3), (6, 3)] {
+        let mut controller = with_brokers(1, brokers, false);
+        create_topic(&mut controller, new_topic("old", 60, replication_factor));
+        for want_fence in [true, false] {
+            send_heartbeat(&mut controller, 5, |image| BrokerHeartbeat { want_fence, ..heartbeat(3)(image) })
+                .expect("the broker is registered");
+        }
+        assert_eq!(controller.pending_image().load(BrokerId(3)).leaders, 0);
+        create_topic(&mut controller, new_topic("new", 4 * brokers * (brokers - 1), replication_factor));
+        let mut pairs = std::collections::BTreeMap::<_, i32>::new();
+        for partition in controller.pending_image().topic("new").expect("the topic exists").partitions() {
+            *pairs.entry((partition.leader, partition.replicas()[1])).or_default() += 1;
+        }
+        // Every broker leads equally many partitions, and they fail over to all other brokers in equal parts.
+        assert_eq!(pairs.into_values().collect::<Vec<_>>(), vec![4; (brokers * (brokers - 1)) as usize]);
+
+        (0..brokers).for_each(|index| _ = create_topic(&mut controller, new_topic(&format!("small{index}"), 1, 1)));
+        let small = controller.pending_image().topics().filter(|topic| topic.name().starts_with("small"));
+        let leaders: std::collections::BTreeSet<_> = small.map(|topic| topic.partitions()[0].leader).collect();
+        assert_eq!(leaders.len(), brokers as usize);
     }
 }
 

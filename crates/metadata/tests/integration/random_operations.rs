@@ -184,6 +184,7 @@ fn loads_match_partitions(image: &Image) -> bool {
         for replica in partition.replicas() {
             loads.entry(*replica).or_default().replicas += 1;
         }
+        loads.entry(partition.replicas()[0]).or_default().preferred_leaders += 1;
         if partition.leader >= 0 {
             loads.entry(partition.leader).or_default().leaders += 1;
         }

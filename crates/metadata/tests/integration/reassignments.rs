@@ -205,7 +205,7 @@ fn placement_keeps_existing_replicas_and_adds_least_loaded() {
     let broker = |(id, rack, replicas): (i32, &str, u64)| BrokerCandidate {
         id: BrokerId(id),
         rack: Some(rack.to_owned()),
-        load: BrokerLoad { leaders: 0, replicas },
+        load: BrokerLoad { replicas, ..BrokerLoad::default() },
         is_available: id != 5,
         is_fenced: false,
     };

@@ -26,6 +26,10 @@ pub(crate) trait Field: Default {
     /// Replaces the value with the next one in the input. Decoding in place avoids moving large structs, and needs no
     /// code that drops a partly decoded one.
     fn read(&mut self, from: &mut Reader<'_>, format: Format) -> FieldResult;
+
+    /// Calls `visit` with each nonzero error code in the value.
+    #[inline]
+    fn visit_error_fields(&self, _visit: &mut dyn FnMut(i16)) {}
 }
 
 /// The uninterpreted contents of a tagged field.
@@ -147,6 +151,12 @@ impl<T: Field> Field for Vec<T> {
             element.write(to, format)?;
         }
         Ok(())
+    }
+
+    fn visit_error_fields(&self, visit: &mut dyn FnMut(i16)) {
+        for element in self {
+            element.visit_error_fields(visit);
+        }
     }
 
     fn read(&mut self, from: &mut Reader<'_>, format: Format) -> FieldResult {

@@ -68,6 +68,11 @@ macro_rules! message {
                 fn encode(&self, to: &mut Writer, version: i16) -> Result<(), ProtoError> {
                     self.write(to, Format::of::<Self>(version)?).map_err(|e| *e)
                 }
+
+                #[inline]
+                fn visit_errors(&self, visit: &mut dyn FnMut(i16)) {
+                    self.visit_error_fields(visit);
+                }
             }
 
             impl codec::Decodable for $name {
@@ -116,6 +121,11 @@ macro_rules! structure {
         )* }
 
         impl Field for $name {
+            #[inline]
+            fn visit_error_fields(&self, _visit: &mut dyn FnMut(i16)) {
+                $(codec::visit_error_field!($field, self.$field, _visit);)*
+            }
+
             fn write(&self, to: &mut Writer, format: Format) -> codec::FieldResult {
                 $(codec::if_given! { [$($tag)?] {} else {
                     if codec::is_in!(format $(, $versions)?) {
@@ -167,6 +177,21 @@ macro_rules! structure {
     };
 }
 
+/// Visits a field if its name marks it as an error code, and otherwise the error codes that are nested in it.
+macro_rules! visit_error_field {
+    (error_code, $value:expr, $visit:ident) => {
+        if $value != 0 {
+            $visit($value);
+        }
+    };
+    (partition_error_code, $value:expr, $visit:ident) => {
+        codec::visit_error_field!(error_code, $value, $visit)
+    };
+    ($other:ident, $value:expr, $visit:ident) => {
+        $value.visit_error_fields($visit)
+    };
+}
+
 /// Expands to the first block if the brackets contain anything, and otherwise to the second.
 macro_rules! if_given {
     ([] $given:tt else $other:tt) => {
@@ -196,4 +221,4 @@ macro_rules! value_or_default {
     };
 }
 
-pub(crate) use {api, if_given, is_in, message, structure, value_or_default};
+pub(crate) use {api, if_given, is_in, message, structure, value_or_default, visit_error_field};

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 pub(crate) use self::field::Field;
 pub use self::field::RawBytes;
-pub(crate) use self::macros::{api, if_given, is_in, message, structure, value_or_default};
+pub(crate) use self::macros::{api, if_given, is_in, message, structure, value_or_default, visit_error_field};
 pub use self::names::{GroupId, StrBytes, TopicName, TransactionalId};
 pub(crate) use self::reader::{DecodeLimits, Reader};
 pub use self::writer::{ResponseFrame, Writer};
@@ -125,6 +125,9 @@ pub trait Encodable {
     /// Returns an error if the message has no such version, or if a field is too long. A field that `version` lacks
     /// must have its default value unless it is dropped, and a field must be nullable in `version` if it is null.
     fn encode(&self, to: &mut Writer, version: i16) -> Result<(), ProtoError>;
+
+    /// Calls `visit` with each nonzero error code in the message, including those of its topics and partitions.
+    fn visit_errors(&self, _visit: &mut dyn FnMut(i16)) {}
 
     /// Returns the encoded message in one buffer.
     ///

@@ -37,7 +37,10 @@ pub(crate) fn report_changes(
                 continue;
             }
             Record::FeatureLevel(raised) => {
-                tracing::info!(level = raised.level, "raised the feature level, because all nodes have been upgraded");
+                tracing::info!(
+                    feature_level = raised.level,
+                    "raised the feature level, because all nodes have been upgraded"
+                );
                 continue;
             }
             _ => continue,

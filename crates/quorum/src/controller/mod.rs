@@ -6,6 +6,7 @@ mod brokers;
 mod forward;
 mod handle;
 mod inbox;
+mod partition_changes;
 mod task;
 mod term;
 

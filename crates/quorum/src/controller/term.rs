@@ -25,8 +25,8 @@ use chronik_protocol::types::{LeaderEpoch, Offset};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::brokers;
 use super::handle::{ControllerOptions, HeartbeatReply, MemberState, Reply, SubmitError};
+use super::{brokers, partition_changes};
 use crate::StartError;
 use crate::lane::Lane;
 use crate::log::{MetadataLog, NotCommitted, Proposal};
@@ -59,6 +59,8 @@ struct PendingResponse {
 struct InFlightProposal {
     result: BoxFuture<'static, CommitResult>,
     proposed_at: Instant,
+    /// The metadata images without and with the proposal.
+    images: [Arc<Image>; 2],
     entries: usize,
     responses: Vec<PendingResponse>,
 }
@@ -336,6 +338,7 @@ impl ActiveController {
         (self.has_tick_entry, self.has_membership_change) = (false, false);
         self.in_flight = Some(InFlightProposal {
             proposed_at: Instant::now(),
+            images: [self.log.image(), image.clone()],
             entries: entries.len(),
             responses: std::mem::take(&mut self.responses),
             result: self.log.propose(Proposal { epoch: self.epoch, entries, image }),
@@ -351,10 +354,13 @@ impl ActiveController {
     /// Sends the responses that waited for the in-flight proposal. If any of its entries failed, the entries collected
     /// for the next proposal are discarded too, because they depend on the failed ones.
     pub fn complete_proposal(&mut self, result: CommitResult) {
-        let Some(InFlightProposal { proposed_at, entries, responses, .. }) = self.in_flight.take() else { return };
+        let Some(InFlightProposal { proposed_at, images, entries, responses, .. }) = self.in_flight.take() else {
+            return;
+        };
         let (committed, error) = match result {
             Ok(()) => {
                 self.log.metrics().commit_latency.observe(proposed_at.elapsed());
+                partition_changes::report(&self.env, &images[0], &images[1]);
                 (entries, None)
             }
             Err(NotCommitted { committed, error }) => (committed, Some(error)),

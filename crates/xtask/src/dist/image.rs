@@ -18,6 +18,9 @@ use crate::run::{Failed, output};
 
 /// The ID of the user and the group `appuser`.
 const USER_ID: u32 = 1000;
+/// The Bitnami image's data directory. It and its parents belong to `appuser`, because a new named volume gets the
+/// owner of its mount point.
+const BITNAMI_DATA: &str = "bitnami/kafka/data";
 const VOLUMES: [&str; 3] = ["etc/kafka/secrets", "mnt/shared/config", "var/lib/kafka/data"];
 /// The Kafka tools that the binary emulates if it is called as `kafka-NAME.sh`.
 const KAFKA_TOOLS: [&str; 9] = [
@@ -57,7 +60,7 @@ pub fn build(release: &Release, binary: &Binary) -> Result<String, Failed> {
 
     // Group 0 may write too, because OpenShift runs containers with an arbitrary user ID in that group.
     let owner = format!("--owner={USER_ID}");
-    layout.add_layer(&chronik, &[&[&owner, "--mode=775", "home/appuser"][..], &VOLUMES].concat())?;
+    layout.add_layer(&chronik, &[&[&owner, "--mode=775", "home/appuser", "bitnami"][..], &VOLUMES].concat())?;
     layout.finish(binary)?;
 
     let name = format!("chronik-{VERSION}-image-{}.tar", binary.arch.name());
@@ -76,7 +79,10 @@ fn add_chronik(release: &Release, binary: &Binary, root: &Path) -> Result<(), Fa
     let users = format!("root:x:0:0::/root:/bin/bash\nappuser:x:{USER_ID}:{USER_ID}::/home/appuser:/bin/bash\n");
     write(&root.join("etc/passwd"), users)?;
     write(&root.join("etc/group"), format!("root:x:0:\nappuser:x:{USER_ID}:\n"))?;
-    VOLUMES.iter().chain(&["home/appuser", "tmp"]).try_for_each(|dir| files::create_dir(&root.join(dir)))?;
+    VOLUMES
+        .iter()
+        .chain(&["home/appuser", "tmp", BITNAMI_DATA])
+        .try_for_each(|dir| files::create_dir(&root.join(dir)))?;
     files::normalize_modes(root)?;
     let tmp = root.join("tmp");
     fs::set_permissions(&tmp, Permissions::from_mode(0o1777)).map_err(failure("change the mode of", &tmp))

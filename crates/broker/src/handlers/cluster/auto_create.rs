@@ -57,7 +57,13 @@ impl AutoCreator {
             changes.record_results(errors.map(|error| (AuditedChanges::ALL, error.code())));
         }
         match results.into_iter().next() {
-            Some(CreateTopicResult { result: Ok(_), .. }) => Ok(()),
+            Some(CreateTopicResult { result: Ok(_), .. }) => {
+                if changes.is_none() {
+                    let (principal, host) = (cx.origin.principal.to_string(), cx.origin.peer.ip());
+                    log_limited!(cx.broker.env.log_limiter, info, name, topic = name, principal, %host, "auto-created a topic");
+                }
+                Ok(())
+            }
             Some(CreateTopicResult { result: Err(e), .. }) if e.code() == ErrorCode::TopicAlreadyExists => Ok(()),
             Some(CreateTopicResult { result: Err(e), .. }) => Err(e.code()),
             None => Err(ErrorCode::UnknownServerError),

@@ -24,6 +24,7 @@ use super::leadership::confirm_leadership;
 use super::{Context, current_leader};
 use crate::handlers::prelude::*;
 use crate::handlers::text;
+use crate::log_limit::log_limited;
 use crate::partitions::{Partitions, ProduceError, ProducerChecks, produce_rules};
 use crate::quotas::QuotaType;
 use crate::time_slice::TimeSlice;
@@ -109,6 +110,7 @@ async fn handle(cx: &Context<'_>, request: ProduceRequest) -> ProduceReply {
                 false => wait_for_ack(partition, deadline).await,
             });
         }
+        log_failure(cx, &topic);
         responses.push(topic);
     }
     cx.charge(QuotaType::Produce, bytes);
@@ -118,6 +120,30 @@ async fn handle(cx: &Context<'_>, request: ProduceRequest) -> ProduceReply {
     let mut response = ProduceResponse::default().with_responses(responses);
     current_leader::add_to_produce(cx, &mut response);
     ProduceReply::Response(response)
+}
+
+/// Logs the first failed batch of a topic, unless its error only makes the producer refresh its metadata.
+fn log_failure(cx: &Context<'_>, response: &TopicProduceResponse) {
+    use ErrorCode::{NotLeaderOrFollower, UnknownTopicId, UnknownTopicOrPartition};
+    let routine = [ErrorCode::None, NotLeaderOrFollower, UnknownTopicId, UnknownTopicOrPartition].map(ErrorCode::code);
+    let Some(partition) = response.partition_responses.iter().find(|p| !routine.contains(&p.error_code)) else {
+        return;
+    };
+    let image = cx.broker.controller.image();
+    let topic = image.topic_by_id(response.topic_id).map_or(truncate_name(&response.name), |topic| topic.name());
+    log_limited!(
+        cx.broker.env.log_limiter,
+        warn,
+        (topic, partition.error_code),
+        topic,
+        partition = partition.index,
+        error = %chronik_protocol::error::name_of(partition.error_code),
+        reason = partition.error_message.as_deref(),
+        principal = cx.origin.principal.to_string(),
+        client_id = cx.client_id(),
+        host = %cx.origin.peer.ip(),
+        "responded to a write with an error"
+    );
 }
 
 /// Returns whether a partition appears more than once in the request. Kafka would store only the last batch, and no

@@ -80,6 +80,39 @@ fn broker_works_with_logging_reduced_or_off() {
     }
 }
 
+#[test]
+fn json_log_has_one_object_for_each_event() {
+    let broker = Broker::start_with_env(&[("CHRONIK_LOG_FORMAT", "json")]).expect("broker should start");
+    let cli = Cli::for_address(broker.address.to_string());
+    cli.run_with_input(0, &["produce", "t"], "value\n");
+    cli.run(0, &["config", "set", "--topic", "t", "retention.ms=86400000"]);
+    let consumer = cli.spawn(&["consume", "t", "-g", "readers"]);
+    assert!(broker.wait_for_log(0, r#""joined":"#, Duration::from_secs(30)), "{}", broker.log());
+    assert_eq!(consumer.stop("-TERM"), 0);
+    assert!(broker.wait_for_log(0, r#""removed":"#, Duration::from_secs(30)), "{}", broker.log());
+    cli.run(0, &["topic", "delete", "t"]);
+    let log = broker.log();
+    let events = log.lines().filter(|line| line.starts_with('{'));
+    let events: Vec<serde_json::Value> = events.map(|line| serde_json::from_str(line).expect(line)).collect();
+    let count = |field: &str, value: &str| events.iter().filter(|event| event[field] == value).count();
+    let counts = [count("api", "IncrementalAlterConfigs"), count("api", "DeleteTopics"), count("level", "WARN")];
+    assert_eq!(counts, [1, 1, 0], "{log}");
+}
+
+#[test]
+fn wildcard_listener_accepts_ipv4_and_ipv6() {
+    let cli = Cli::without_broker();
+    let port = free_address().expect("a port should be free").port();
+    let (listener, data) = (format!(":{port}"), cli.temp_dir.join("data").display().to_string());
+    let _broker = cli.spawn_plain(&["start", "--insecure", "--listen", &listener, "--http", "", "--data-dir", &data]);
+    let has_ipv6 = std::net::TcpListener::bind("[::1]:0").is_ok();
+    for host in ["127.0.0.1", "[::1]"].into_iter().take(1 + usize::from(has_ipv6)) {
+        let cli = Cli::for_address(format!("{host}:{port}"));
+        cli.run(0, &["ready", "--wait", "30s"]);
+        cli.run_with_input(0, &["produce", "t"], "value\n");
+    }
+}
+
 /// Uses settings that are common in Docker Compose files: the `KAFKA_CFG_` variables of another Kafka image, and a
 /// cluster ID that is not the canonical base64 encoding of a UUID.
 #[test]

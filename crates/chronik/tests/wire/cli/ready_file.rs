@@ -19,7 +19,9 @@ fn ready_line(process: &BackgroundProcess) -> Value {
 
 /// Asserts that a node serves HTTP and that each of its listeners can be used to read the record `hello`.
 fn assert_serves(node: &Value) {
-    assert!(is_ready(text(&node["http"]).parse().expect("the HTTP address should be valid")), "{node}");
+    // A node serves clients before its replicas have caught up, which the readiness probe waits for.
+    let http = text(&node["http"]).parse().expect("the HTTP address should be valid");
+    wait_until("the readiness probe succeeds", || is_ready(http));
     for address in node["listeners"].as_object().expect("listeners should be an object").values() {
         let consumed = Cli::for_address(text(address).to_owned()).run(0, &["consume", "t", "--exit-at-end"]);
         assert_eq!(consumed.out, "hello\n");

@@ -13,6 +13,7 @@ use chronik_protocol::request::{self, Request};
 use crate::cluster::client::*;
 use crate::cluster::command_line::run;
 use crate::cluster::nodes::{Nodes, SHORT_SESSIONS};
+use crate::cluster::operations::chronik;
 
 fn send<R: Request>(nodes: &Nodes, id: i32, version: i16, request: &R) -> R::Response {
     let mut conn = Conn::open(nodes.address(id)).expect("connection should open");
@@ -95,6 +96,37 @@ fn below_min_isr_acks_all_fails_and_elr_can_lead() {
     produce_until_acked(&nodes, follower, "last");
     let read = run(&nodes, 0, &["consume", "t", "-e", "-f", "%s "], "").0;
     assert!(read.starts_with("first ") && read.ends_with("last ") && !read.contains("refused"), "{read}");
+}
+
+/// An operator must be able to see the cause of rejected writes, and must be warned before stopping another node.
+#[test]
+fn shrunk_isr_is_visible_in_logs_metrics_and_the_stop_check() {
+    let mut nodes = Nodes::start(3, &["min.insync.replicas=2", "broker.heartbeat.interval.ms=300"]);
+    run(&nodes, 0, &["topic", "create", "spare", "--replication-factor", "3"], "");
+    run(&nodes, 0, &["node", "safe-to-stop", "1", "--wait", "30s"], "");
+    assert!(run(&nodes, 1, &["node", "safe-to-stop", "9"], "").1.contains("node 9 does not exist"));
+    let (leader, follower) = create_partition(&nodes);
+    nodes.stop(follower);
+    await_state(&nodes, leader, (leader, vec![leader], vec![follower]));
+    for _ in 0..50 {
+        assert_eq!(produce(&nodes, leader, "refused", -1, 60_000), NOT_ENOUGH_REPLICAS);
+    }
+
+    let (succeeded, report) = chronik(&nodes, &["node", "safe-to-stop", &leader.to_string()]);
+    let topics: Vec<_> = report.as_array().into_iter().flatten().filter_map(|row| row["topic"].as_str()).collect();
+    assert!(!succeeded && topics == ["__meta", "spare", "t"], "{report}");
+    let metrics = nodes.metrics(leader);
+    for sample in [
+        "network_requestmetrics_errors_total{request=\"Produce\",error=\"NOT_ENOUGH_REPLICAS\"} 50",
+        "server_replicamanager_underminisrpartitioncount 1",
+    ] {
+        assert!(metrics.contains(&format!("\nkafka_{sample}\n")), "{sample} is missing in {metrics}");
+    }
+    let logs: String = nodes.ids().map(|id| nodes.log(id)).collect();
+    let count = |parts: &[&str]| logs.lines().filter(|line| parts.iter().all(|part| line.contains(part))).count();
+    assert_eq!(count(&["CreateTopics", "TOPIC:spare", "User:ANONYMOUS"]), 1, "{logs}");
+    assert_eq!(count(&["shrank the ISR", "topic=\"t\""]), 1, "{logs}");
+    assert!((1..50).contains(&count(&["a write with an error", "NOT_ENOUGH_REPLICAS", "too-few"])), "{logs}");
 }
 
 #[test]

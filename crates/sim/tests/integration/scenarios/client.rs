@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_client::Connection;
+use chronik_env::net::Stream;
 use chronik_env::sim_disk::SimDisk;
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::builder::BatchBuilder;
@@ -31,6 +32,7 @@ use chronik_protocol::request::{self, Request};
 use chronik_protocol::{StrBytes, records};
 use chronik_sim::standalone::{Standalone, simulate};
 use chronik_storage::unclean::UncleanPartitions;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 pub const LATEST: i64 = -1;
 pub const EARLIEST: i64 = -2;
@@ -267,6 +269,16 @@ impl Client {
         assert_eq!(result.error_code, 0);
         (result.leader_epoch, result.end_offset)
     }
+}
+
+/// Sends an HTTP GET request and returns the status code and body.
+pub async fn http_get(mut stream: Box<dyn Stream>, path: &str) -> (u16, String) {
+    let request = format!("GET {path} HTTP/1.1\r\nHost: broker\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.expect("failed to write to the connection");
+    let mut response = String::new();
+    with_timeout(stream.read_to_string(&mut response)).await.expect("the response should be UTF-8 text");
+    let (head, body) = response.split_once("\r\n\r\n").expect("the response should have headers and a body");
+    (head[9..12].parse().expect("the status code should be a number"), body.to_owned())
 }
 
 async fn with_timeout<T>(call: impl Future<Output = T>) -> T {

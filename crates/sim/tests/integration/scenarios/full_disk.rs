@@ -3,7 +3,9 @@
 
 use std::path::Path;
 
-use crate::scenarios::client::{Client, alter_request, delete_records_request, delete_request, disk, numbered};
+use crate::scenarios::client::{
+    Client, alter_request, delete_records_request, delete_request, disk, http_get, numbered,
+};
 use crate::scenarios::member::Member;
 use crate::scenarios::three_nodes::{
     create_replicated_topic, create_topic_request, init_producer_id, run_cluster, run_cluster_with, until_fenced,
@@ -15,7 +17,6 @@ use chronik_protocol::messages::{CreateTopicsRequest, InitProducerIdRequest};
 use chronik_sim::cluster::Options;
 use chronik_sim::script::{self, Brokers};
 use chronik_sim::standalone::{Standalone, simulate};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Duration, sleep, timeout};
 
 const COORDINATOR_NOT_AVAILABLE: i16 = 15;
@@ -27,16 +28,7 @@ const DETECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends an HTTP GET request and returns the status code and body.
 async fn get(broker: &Standalone, path: &str) -> (u16, String) {
-    let mut stream = broker.dial_http(9644).await;
-    let request = format!("GET {path} HTTP/1.1\r\nHost: broker\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.expect("failed to write to the connection");
-    let mut response = String::new();
-    timeout(DETECTION_TIMEOUT, stream.read_to_string(&mut response))
-        .await
-        .expect("timed out waiting for the response")
-        .expect("the response should be UTF-8 text");
-    let (head, body) = response.split_once("\r\n\r\n").expect("the response should have headers and a body");
-    (head[9..12].parse().expect("the status code should be a number"), body.to_owned())
+    http_get(broker.dial_http(9644).await, path).await
 }
 
 async fn wait_until_ready(broker: &Standalone) {

@@ -24,6 +24,7 @@ mod lost_metadata;
 mod offsets_and_clocks;
 mod peer_fuzzing;
 mod peers;
+mod readiness;
 mod reconciler;
 mod regressions;
 mod replicas;

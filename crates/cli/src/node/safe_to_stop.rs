@@ -1,0 +1,97 @@
+//! `chronik node safe-to-stop`: checks whether the metadata quorum and all partitions stay available without a node.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use chronik_client::{Client, ClientError, Resource, ResourceType};
+use chronik_metadata::availability::{MAJORITY_LOST, StopEffect, keeps_majority};
+use chronik_metadata::image::MIN_INSYNC_REPLICAS;
+use chronik_protocol::types::BrokerId;
+use clap::Args;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::common::{NODE_QUERY_TIMEOUT, parse_duration};
+use crate::error::CliError;
+use crate::replicas::{log_sizes, stored_topics};
+use crate::report::{Output, Report, print_line};
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Args)]
+pub struct SafeToStop {
+    /// ID of the node to check
+    #[arg(value_name = "NODE")]
+    id: i32,
+    /// Repeat the check for up to this duration [default: check once]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "0s", hide_default_value = true)]
+    wait: Duration,
+}
+
+impl SafeToStop {
+    pub async fn run(&self, client: &mut Client, output: Output) -> Result<(), CliError> {
+        let started = Instant::now();
+        let report = loop {
+            match self.check(client).await {
+                Ok(report) if report.is_empty() => break report,
+                result if started.elapsed() + RETRY_INTERVAL > self.wait => break result?,
+                Ok(_) => {}
+                Err(_) => client.disconnect(),
+            }
+            sleep(RETRY_INTERVAL).await;
+        };
+        if report.is_empty() && output == Output::Table {
+            return print_line(&format!("node {} is safe to stop", self.id));
+        }
+        report.print(output)
+    }
+
+    /// Returns one failed row for each consequence of stopping the node.
+    async fn check(&self, client: &mut Client) -> Result<Report, CliError> {
+        // The controller answers DescribeQuorum, so this fails if the cluster has none.
+        let (quorum, nodes) = (client.quorum().await?, client.nodes().await?);
+        if nodes.iter().all(|node| node.id != self.id) {
+            let id = self.id;
+            return Err(CliError::Failed(format!("node {id} does not exist; `chronik node list` shows all nodes")));
+        }
+        let mut report = Report::new(&["topic", "partition", "isr"]);
+        let is_running = |id| nodes.iter().any(|node| node.id == id && !node.is_fenced);
+        let voters = quorum.members.iter().filter(|member| member.is_voter);
+        let voters: Vec<_> = voters.map(|voter| (BrokerId(voter.node_id), is_running(voter.node_id))).collect();
+        if quorum.members.len() > 1 && !keeps_majority(&voters, BrokerId(self.id)) {
+            report.add_failure(vec![json!("__meta"), json!(0), Value::Null], &format!("the cluster {MAJORITY_LOST}"));
+        }
+        let (metadata, moving) = (client.metadata(None, false).await?, client.reassignments().await?);
+        // Metadata omits the topics that the user may not describe, but DescribeLogDirs does not.
+        let visible: BTreeSet<_> = metadata.valid_topics().map(|topic| &topic.name).collect();
+        let stored = timeout(NODE_QUERY_TIMEOUT, log_sizes(client, self.id)).await.unwrap_or_default();
+        if stored.keys().any(|(topic, _)| !visible.contains(topic)) {
+            let reason = "cannot check all topics on the node; this command needs Describe permission on every topic";
+            return Err(CliError::Failed(reason.to_owned()));
+        }
+        for topic in stored_topics(&metadata) {
+            let mut partitions = topic.partitions.iter().filter(|p| p.isr.contains(&self.id)).peekable();
+            if partitions.peek().is_none() {
+                continue;
+            }
+            let min_isr = min_insync_replicas(client, &topic.name).await?;
+            for partition in partitions {
+                let reassignment = moving.iter().find(|r| r.topic == topic.name && r.partition == partition.index);
+                let adding = reassignment.map_or(0, |reassignment| reassignment.adding.len());
+                let replication_factor = partition.replicas.len().saturating_sub(adding);
+                if let Some(effect) = StopEffect::of(partition.isr.len(), replication_factor, min_isr) {
+                    let cells = vec![json!(topic.name), json!(partition.index), json!(partition.isr)];
+                    report.add_failure(cells, &format!("the partition {effect}"));
+                }
+            }
+        }
+        Ok(report)
+    }
+}
+
+async fn min_insync_replicas(client: &mut Client, topic: &str) -> Result<usize, ClientError> {
+    let resource = Resource { kind: ResourceType::Topic, name: topic.to_owned() };
+    let configs = client.describe_configs(&resource, Some(&[MIN_INSYNC_REPLICAS.to_owned()])).await?;
+    let value = configs.iter().find_map(|config| config.value.as_deref()?.trim().parse().ok());
+    value.ok_or(ClientError::IncompleteResponse("DescribeConfigs"))
+}

@@ -1,0 +1,103 @@
+//! Decides whether a restarted broker has caught up, and whether a broker can stop without making a partition or the
+//! metadata quorum unavailable (decision 0055).
+
+use std::fmt;
+
+use chronik_protocol::types::{BrokerId, PartitionId};
+
+use crate::image::{Image, MIN_INSYNC_REPLICAS, Partition, Topic};
+
+/// What happens to a partition if one of its in-sync replicas stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StopEffect {
+    /// No in-sync replica remains, so the partition has no leader.
+    Offline,
+    /// Fewer than `min.insync.replicas` remain, so the partition rejects writes with `acks=all`.
+    UnderMinIsr,
+}
+
+impl StopEffect {
+    /// Returns the effect of stopping one of `isr_size` in-sync replicas, or `None` if the partition stays available.
+    /// As for writes, `min_insync_replicas` is capped at the replication factor.
+    pub fn of(isr_size: usize, replication_factor: usize, min_insync_replicas: usize) -> Option<Self> {
+        match isr_size.saturating_sub(1) {
+            0 => Some(StopEffect::Offline),
+            remaining if remaining < min_insync_replicas.min(replication_factor) => Some(StopEffect::UnderMinIsr),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for StopEffect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            StopEffect::Offline => "would go offline, because this node has its only in-sync replica",
+            StopEffect::UnderMinIsr => "would reject writes with acks=all, because of min.insync.replicas",
+        })
+    }
+}
+
+/// The description of the result if [`keeps_majority`] returns `false`.
+pub const MAJORITY_LOST: &str = "would have no controller, because no majority of the voters would be running";
+
+/// Returns whether a majority of `voters` is running after `node` stops. Each voter is paired with whether it is
+/// running. A node that is not a voter can always stop.
+pub fn keeps_majority(voters: &[(BrokerId, bool)], node: BrokerId) -> bool {
+    let remaining = voters.iter().filter(|(id, is_running)| *id != node && *is_running).count();
+    voters.iter().all(|(id, _)| *id != node) || remaining > voters.len() / 2
+}
+
+impl Image {
+    /// Returns a topic's `min.insync.replicas`, or `default` if the topic does not set it.
+    pub fn min_insync_replicas_or(&self, topic: &str, default: usize) -> usize {
+        let configured = self.topic_configs(topic).get(MIN_INSYNC_REPLICAS);
+        configured.and_then(|value| value.trim().parse().ok()).unwrap_or(default)
+    }
+
+    /// Returns the partitions whose replica on `node` is not in the ISR, except those to which a reassignment is adding
+    /// it.
+    pub fn lagging_replicas(&self, node: BrokerId) -> impl Iterator<Item = &Partition> {
+        let hosted = self.topics().flat_map(Topic::partitions).filter(move |partition| partition.has_replica_on(node));
+        hosted.filter(move |partition| !partition.isr().contains(&node) && !partition.adding().contains(&node))
+    }
+
+    /// Returns the partitions that become unavailable if `node` stops now. `default_min_isr` applies to the topics that
+    /// do not set `min.insync.replicas`.
+    pub fn stop_effects(&self, node: BrokerId, default_min_isr: usize) -> Vec<(&Topic, PartitionId, StopEffect)> {
+        let mut effects = Vec::new();
+        for topic in self.topics() {
+            let min_isr = self.min_insync_replicas_or(topic.name(), default_min_isr);
+            for (index, partition) in topic.indexed_partitions().filter(|(_, p)| p.isr().contains(&node)) {
+                let effect = StopEffect::of(partition.isr().len(), partition.replication_factor(), min_isr);
+                effects.extend(effect.map(|effect| (topic, index, effect)));
+            }
+        }
+        effects
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stop_needs_a_spare_in_sync_replica() {
+        let (offline, under) = (Some(StopEffect::Offline), Some(StopEffect::UnderMinIsr));
+        for (isr_size, replication_factor, min_isr, expected) in [
+            (3, 3, 2, None),
+            (2, 3, 1, None),
+            (2, 3, 2, under),
+            (3, 3, 9, under),
+            (1, 3, 1, offline),
+            (1, 1, 2, offline),
+        ] {
+            assert_eq!(StopEffect::of(isr_size, replication_factor, min_isr), expected);
+        }
+    }
+
+    #[test]
+    fn stop_needs_a_majority_of_the_other_voters() {
+        let voters = [(1, true), (2, true), (3, false)].map(|(id, is_running)| (BrokerId(id), is_running));
+        assert_eq!([1, 3, 4].map(|node| keeps_majority(&voters, BrokerId(node))), [false, true, true]);
+    }
+}
