@@ -23,7 +23,7 @@ const MAX_VOTER_LAG_MS: i64 = 5_000;
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Show the health of brokers, partitions and the metadata quorum. Exits with 1 if a partition is leaderless or
-    /// under-replicated, a broker is out of disk space, a voter is offline or lagging, or there is no active controller
+    /// under-replicated, a broker is fenced or out of disk space, a voter is lagging, or there is no active controller
     Status,
     /// Show the features and API versions that each broker supports
     Features(Features),
@@ -87,6 +87,14 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
             brokers.mark_unhealthy(problem);
         }
     }
+    // Metadata omits fenced brokers. If DescribeCluster is unsupported or denied, the table lacks them too.
+    for node in client.nodes().await.unwrap_or_default().into_iter().filter(|node| node.is_fenced) {
+        let replicas = partitions().filter(|p| p.replicas.contains(&node.id)).count();
+        let (host, port) = (&node.address.host, node.address.port);
+        let cells =
+            vec![json!(node.id), json!(host), json!(port), json!(node.rack), json!(false), json!(0), json!(replicas)];
+        brokers.add_failure(cells, "this broker is fenced: it is offline or cannot serve clients");
+    }
     let quorum = match client.quorum().await {
         Ok(quorum) => Ok(Some(quorum)),
         // Older clusters do not support DescribeQuorum, which is not a health problem.
@@ -125,10 +133,7 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
         }
     }
     if let Err(error) = &quorum {
-        eprintln!(
-            "chronik: no active controller is available, so cluster metadata cannot be changed; check that a \
-             majority of voters is running and can reach each other ({error})"
-        );
+        eprintln!("chronik: {}", no_controller(error));
     }
     if leaderless + under_replicated > 0 {
         eprintln!(
@@ -137,6 +142,14 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
         );
     }
     check_failures(failures + leaderless + under_replicated + usize::from(quorum.is_err()))
+}
+
+/// Explains a failed DescribeQuorum request.
+pub(crate) fn no_controller(error: &ClientError) -> String {
+    format!(
+        "no active controller is available, so cluster metadata cannot be changed; check that a majority of voters is \
+         running and can reach each other ({error})"
+    )
 }
 
 /// Prints a report as a table without failing on unhealthy rows, because the caller counts those across all of its

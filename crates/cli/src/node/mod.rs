@@ -3,10 +3,12 @@
 mod drain;
 mod safe_to_stop;
 
-use chronik_client::{Client, ClientError};
+use chronik_client::{Client, ClientError, Quorum};
+use chronik_protocol::error::ErrorCode;
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
 
+use crate::cluster::no_controller;
 use crate::common::CommonArgs;
 use crate::error::CliError;
 use crate::replicas::{is_drained, partitions};
@@ -52,7 +54,7 @@ pub async fn run(args: Args) -> Result<(), CliError> {
 }
 
 async fn list(client: &mut Client, output: Output) -> Result<(), CliError> {
-    let (nodes, quorum) = (client.nodes().await?, client.quorum().await?);
+    let (nodes, quorum) = (client.nodes().await?, quorum(client).await?);
     let metadata = client.metadata(None, false).await?;
     let columns =
         &["node", "host", "port", "rack", "role", "controller", "state", "log_end_offset", "lag", "leads", "replicas"];
@@ -85,6 +87,16 @@ async fn list(client: &mut Client, output: Output) -> Result<(), CliError> {
         ]);
     }
     report.print(output)
+}
+
+/// Describes the metadata quorum, which only the active controller can do.
+async fn quorum(client: &mut Client) -> Result<Quorum, CliError> {
+    client.quorum().await.map_err(|error| match &error {
+        ClientError::Api(e) if e.code == ErrorCode::NotLeaderOrFollower.code() => {
+            CliError::Failed(no_controller(&error))
+        }
+        _ => error.into(),
+    })
 }
 
 async fn run_remove(client: &mut Client, output: Output, args: &Remove) -> Result<(), CliError> {

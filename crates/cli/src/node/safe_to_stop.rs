@@ -48,8 +48,7 @@ impl SafeToStop {
 
     /// Returns one failed row for each consequence of stopping the node.
     async fn check(&self, client: &mut Client) -> Result<Report, CliError> {
-        // The controller answers DescribeQuorum, so this fails if the cluster has none.
-        let (quorum, nodes) = (client.quorum().await?, client.nodes().await?);
+        let (quorum, nodes) = (super::quorum(client).await?, client.nodes().await?);
         if nodes.iter().all(|node| node.id != self.id) {
             let id = self.id;
             return Err(CliError::Failed(format!("node {id} does not exist; `chronik node list` shows all nodes")));

@@ -1,8 +1,8 @@
 //! The rules of the transaction coordinator (KIP-98, KIP-360, KIP-890, decision 0052).
 //!
-//! The state is in the metadata image, and this module keeps none. The active controller calls [`handle`] and [`tick`],
-//! which read its pending image and add records to one [`Entry`]. Partition leaders call [`verify`], [`due_markers`]
-//! and [`resolve_unexplained`] with their local image. All times are milliseconds since the Unix epoch.
+//! The state is in the metadata image, and this module keeps none. The active controller calls [`handle`] and
+//! [`Timers::tick`], which read its pending image and add records to one [`Entry`]. Partition leaders call [`verify`],
+//! [`due_markers`] and [`resolve_unexplained`] with their local image. All times are milliseconds since the Unix epoch.
 
 mod end;
 mod extend;

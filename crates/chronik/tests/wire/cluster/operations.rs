@@ -148,6 +148,14 @@ fn cluster_status_reports_an_offline_voter() {
     assert_eq!(column(&status["quorum"]["nodes"], "error").len(), 3, "{status}");
     let listed = chronik(&nodes, &["node", "list"]).1;
     assert_eq!(listed[offline as usize - 1]["state"], "fenced", "{listed}");
+    let brokers = &chronik(&nodes, &["cluster", "status"]).1["brokers"];
+    assert!(brokers[2]["broker"] == offline && error_message(brokers, 2).contains("fenced"), "{brokers}");
+
+    nodes.kill(offline % 3 + 1);
+    eventually("node list explains the missing majority", || match chronik(&nodes, &["node", "list"]).1.to_string() {
+        output if output.contains("majority of voters") => Ok(()),
+        output => Err(output),
+    });
     nodes.start_all();
     retry_until_ok(&nodes, &["cluster", "status"]);
 }
