@@ -155,7 +155,7 @@ impl Broker {
         self.lifecycle.wait_for_fatal_error().await
     }
 
-    /// Waits until the data directory has failed and other brokers exist to take over. The caller should then shut the
+    /// Waits until the data directory has failed and the cluster has other nodes. The caller should then shut the
     /// broker down. Never completes on a standalone broker.
     pub async fn wait_for_disk_failure(&self) {
         self.lifecycle.wait_for_disk_failure().await;

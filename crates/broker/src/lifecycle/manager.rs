@@ -54,11 +54,13 @@ pub(crate) struct BrokerLifecycle {
 }
 
 impl BrokerLifecycle {
-    /// Waits until the data directory has failed. Never completes if no other broker is registered, because a
-    /// standalone broker keeps serving reads.
+    /// Waits until the data directory has failed. Never completes on a standalone broker, which keeps serving reads.
+    /// The first node of a new cluster is not standalone, because the others cannot join until it has been restarted.
     pub(crate) async fn wait_for_disk_failure(&self) {
         let has_failed = self.dir.subscribe().wait_for(|health| health.has_failed).await.is_ok();
-        if !has_failed || self.controller.image().brokers().nth(1).is_none() {
+        let image = self.controller.image();
+        let nodes = image.brokers().count().max(image.quorum().count()).max(self.node.expected_nodes);
+        if !has_failed || nodes <= 1 {
             std::future::pending().await
         }
     }

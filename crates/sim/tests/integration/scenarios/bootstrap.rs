@@ -4,8 +4,8 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use chronik_env::sim_disk::CrashMode;
-use chronik_sim::cluster::name;
+use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule};
+use chronik_sim::cluster::{Cluster, name};
 use chronik_sim::script::Brokers;
 use tokio::time::{Duration, sleep};
 
@@ -69,5 +69,23 @@ fn initial_user_is_created_despite_controller_crash() {
         brokers.with_cluster(|cluster| cluster.crash(0, CrashMode::Process)).await;
         sleep(FAULT_DURATION).await;
         brokers.with_cluster(|cluster| cluster.start(0)).await;
+    });
+}
+
+/// The first node is the only voter, so the others wait for it. It must exit to be restarted, although no other broker
+/// has registered yet (seed 9220).
+#[test]
+fn first_node_exits_if_its_disk_fails_while_the_others_join() {
+    run_from_startup(&[], async |brokers| {
+        let joined = || brokers.with_cluster(|cluster| cluster.trace().last(1, "joined the cluster"));
+        wait_for(&brokers, "a node joins", async { while joined().await.is_empty() {} }).await;
+        let first = brokers.with_cluster(|cluster| cluster.trace().last(1, "bootstrapping the cluster")).await;
+        let first = (0..3).find(|node| first[0].contains(&name(*node))).expect("a node should have bootstrapped");
+        let (call, failure, path_contains) = (DiskCall::Write, Failure::Eio, "__meta".to_owned());
+        let disk = brokers.with_cluster(move |cluster| cluster.disk(first)).await;
+        disk.inject_fault(FaultRule { call, path_contains, after: 0, times: u64::MAX, failure });
+        let has_exited =
+            move |c: &mut Cluster| c.has_stopped(first) || c.start_result(first).is_some_and(|r| r.is_err());
+        wait_for(&brokers, "the first node exits", async { while !brokers.with_cluster(has_exited).await {} }).await;
     });
 }
