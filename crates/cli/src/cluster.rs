@@ -91,9 +91,10 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
     for node in client.nodes().await.unwrap_or_default().into_iter().filter(|node| node.is_fenced) {
         let replicas = partitions().filter(|p| p.replicas.contains(&node.id)).count();
         let (host, port) = (&node.address.host, node.address.port);
-        let cells =
-            vec![json!(node.id), json!(host), json!(port), json!(node.rack), json!(false), json!(0), json!(replicas)];
-        brokers.add_failure(cells, "this broker is fenced: it is offline or cannot serve clients");
+        let mut cells = vec![json!(node.id), json!(host), json!(port), json!(node.rack), json!(false), json!(0)];
+        cells.extend([json!(replicas), Value::Null, Value::Null]);
+        brokers.add_row(cells);
+        brokers.mark_unhealthy("this broker is fenced: it is offline or cannot serve clients");
     }
     let quorum = match client.quorum().await {
         Ok(quorum) => Ok(Some(quorum)),

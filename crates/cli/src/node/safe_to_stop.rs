@@ -8,7 +8,7 @@ use chronik_metadata::availability::{MAJORITY_LOST, StopEffect, keeps_majority};
 use chronik_metadata::image::MIN_INSYNC_REPLICAS;
 use chronik_protocol::types::BrokerId;
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::common::{NODE_QUERY_TIMEOUT, parse_duration};
@@ -53,12 +53,12 @@ impl SafeToStop {
             let id = self.id;
             return Err(CliError::Failed(format!("node {id} does not exist; `chronik node list` shows all nodes")));
         }
-        let mut report = Report::new(&["topic", "partition", "isr"]);
+        let mut report = Report::new(&["topic", "partition"]);
         let is_running = |id| nodes.iter().any(|node| node.id == id && !node.is_fenced);
         let voters = quorum.members.iter().filter(|member| member.is_voter);
         let voters: Vec<_> = voters.map(|voter| (BrokerId(voter.node_id), is_running(voter.node_id))).collect();
         if quorum.members.len() > 1 && !keeps_majority(&voters, BrokerId(self.id)) {
-            report.add_failure(vec![json!("__meta"), json!(0), Value::Null], &format!("the cluster {MAJORITY_LOST}"));
+            report.add_failure(vec![json!("__meta"), json!(0)], &format!("the cluster {MAJORITY_LOST}"));
         }
         let (metadata, moving) = (client.metadata(None, false).await?, client.reassignments().await?);
         // Metadata omits the topics that the user may not describe, but DescribeLogDirs does not.
@@ -79,7 +79,7 @@ impl SafeToStop {
                 let adding = reassignment.map_or(0, |reassignment| reassignment.adding.len());
                 let replication_factor = partition.replicas.len().saturating_sub(adding);
                 if let Some(effect) = StopEffect::of(partition.isr.len(), replication_factor, min_isr) {
-                    let cells = vec![json!(topic.name), json!(partition.index), json!(partition.isr)];
+                    let cells = vec![json!(topic.name), json!(partition.index)];
                     report.add_failure(cells, &format!("the partition {effect}"));
                 }
             }

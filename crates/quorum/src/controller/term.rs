@@ -21,7 +21,7 @@ use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::{Activate, BrokerHeartbeat};
 use chronik_metadata::request::{InitProducer, TransactionOperation, Transactions};
 use chronik_metadata::{Image, Record, Request, Response, entry};
-use chronik_protocol::types::{LeaderEpoch, Offset};
+use chronik_protocol::types::{LeaderEpoch, Offset, PartitionKey};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -61,6 +61,7 @@ struct InFlightProposal {
     proposed_at: Instant,
     /// The metadata images without and with the proposal.
     images: [Arc<Image>; 2],
+    isr_requests: BTreeSet<PartitionKey>,
     entries: usize,
     responses: Vec<PendingResponse>,
 }
@@ -79,6 +80,8 @@ pub(crate) struct ActiveController {
     entries: Vec<Vec<Record>>,
     /// The responses that cannot be sent until the entries of the next proposal have committed.
     responses: Vec<PendingResponse>,
+    /// The partitions whose leaders have requested an ISR change in the next proposal.
+    isr_requests: BTreeSet<PartitionKey>,
     bytes: usize,
     /// The maximum number of pending responses.
     limit: usize,
@@ -110,6 +113,7 @@ impl ActiveController {
             in_flight: None,
             entries: Vec::new(),
             responses: Vec::new(),
+            isr_requests: BTreeSet::new(),
             bytes: 0,
             limit: options.queue_limit.max(1),
             has_tick_entry: false,
@@ -164,6 +168,10 @@ impl ActiveController {
         }
         let responds_before_commit = request.responds_before_commit();
         let is_unclean = matches!(&request, Request::ElectLeaders(election) if election.unclean);
+        let altered = match &request {
+            Request::AlterPartition(alter) => Some(PartitionKey { topic_id: alter.topic_id, index: alter.partition }),
+            _ => None,
+        };
         let Decision { records, response } = match request {
             Request::Transactions(batch) => {
                 let now_ms = self.env.clock.latest_wall_ms();
@@ -180,6 +188,7 @@ impl ActiveController {
         if self.controller.has_pending_work() {
             self.next_tick_ms = Some(self.env.clock.monotonic_ms());
         }
+        self.isr_requests.extend(altered.filter(|_| !records.is_empty()));
         self.push(records);
         if responds_before_commit {
             return drop(reply.send(Ok(response)));
@@ -339,6 +348,7 @@ impl ActiveController {
         self.in_flight = Some(InFlightProposal {
             proposed_at: Instant::now(),
             images: [self.log.image(), image.clone()],
+            isr_requests: std::mem::take(&mut self.isr_requests),
             entries: entries.len(),
             responses: std::mem::take(&mut self.responses),
             result: self.log.propose(Proposal { epoch: self.epoch, entries, image }),
@@ -354,13 +364,15 @@ impl ActiveController {
     /// Sends the responses that waited for the in-flight proposal. If any of its entries failed, the entries collected
     /// for the next proposal are discarded too, because they depend on the failed ones.
     pub fn complete_proposal(&mut self, result: CommitResult) {
-        let Some(InFlightProposal { proposed_at, images, entries, responses, .. }) = self.in_flight.take() else {
+        let Some(InFlightProposal { proposed_at, images, isr_requests, entries, responses, .. }) =
+            self.in_flight.take()
+        else {
             return;
         };
         let (committed, error) = match result {
             Ok(()) => {
                 self.log.metrics().commit_latency.observe(proposed_at.elapsed());
-                partition_changes::report(&self.env, &images[0], &images[1]);
+                partition_changes::report(&self.env, &images[0], &images[1], &isr_requests);
                 (entries, None)
             }
             Err(NotCommitted { committed, error }) => (committed, Some(error)),
@@ -382,6 +394,7 @@ impl ActiveController {
     /// made them. These changes are certain not to be committed.
     fn reject_unproposed(&mut self) {
         self.entries.clear();
+        self.isr_requests.clear();
         self.bytes = 0;
         (self.has_tick_entry, self.has_membership_change) = (false, false);
         for pending in self.responses.drain(..) {

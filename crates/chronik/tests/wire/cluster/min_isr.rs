@@ -125,7 +125,7 @@ fn shrunk_isr_is_visible_in_logs_metrics_and_the_stop_check() {
     let logs: String = nodes.ids().map(|id| nodes.log(id)).collect();
     let count = |parts: &[&str]| logs.lines().filter(|line| parts.iter().all(|part| line.contains(part))).count();
     assert_eq!(count(&["CreateTopics", "TOPIC:spare", "User:ANONYMOUS"]), 1, "{logs}");
-    assert_eq!(count(&["shrank the ISR", "topic=\"t\""]), 1, "{logs}");
+    assert_eq!(count(&["INFO", "shrank the ISR, because a broker is stopping", "topic=\"t\""]), 1, "{logs}");
     assert!((1..50).contains(&count(&["a write with an error", "NOT_ENOUGH_REPLICAS", "too-few"])), "{logs}");
 }
 
