@@ -57,6 +57,7 @@ const LOGGERS: &[&str] = &[
     "chronik_broker.lifecycle.log_reports",
     "chronik_broker.lifecycle.manager",
     "chronik_broker.lifecycle.min_insync_replicas",
+    "chronik_broker.lifecycle.registration",
     "chronik_broker.log_limit",
     "chronik_broker.network.authentication.jwks",
     "chronik_broker.network.authentication.sasl",

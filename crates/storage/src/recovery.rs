@@ -276,6 +276,7 @@ impl Recoverer<'_> {
         self.report.new_corrupt_ranges += walk.corrupt_ranges.len();
         self.corrupt_ranges.append(&mut walk.corrupt_ranges);
         self.corrupt_ranges.sort_unstable();
+        self.merge_missing_ranges();
         self.clip_corrupt_ranges(walk.end);
         walk.producers.skip_ranges(&self.corrupt_ranges, self.aborts.snapshot_offset, walk.end);
         self.report.corrupt_ranges = self.corrupt_ranges.clone();
@@ -285,6 +286,21 @@ impl Recoverer<'_> {
         }
         recovery_flush::make_durable(self, &walk, full_walk, epochs.as_ref())?;
         Ok(self.build_log(walk, log_start))
+    }
+
+    /// Merges the sorted ranges that are missing from the end of the same segment file. A repair appends to that file,
+    /// after which the position of a second range would lie within the repaired records.
+    fn merge_missing_ranges(&mut self) {
+        self.corrupt_ranges.dedup_by(|next, previous| {
+            let is_same_end = next.segment == previous.segment
+                && next.is_missing()
+                && previous.is_missing()
+                && next.from_position == previous.from_position;
+            if is_same_end {
+                previous.to_offset = previous.to_offset.max(next.to_offset);
+            }
+            is_same_end
+        });
     }
 
     /// Limits the corrupt ranges to offsets below `end`, so that they do not hide batches appended later.

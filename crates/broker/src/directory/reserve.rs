@@ -184,8 +184,12 @@ impl Disk for ReservingDisk {
         Ok(Arc::new(ReservingFile { file, priority, reserve: self.0.clone() }))
     }
 
-    /// Creates a partition's directory. All other directories are created with [`Disk::create_dir_all`].
+    /// Creates the directory of a partition or of the metadata log. All other directories are created with
+    /// [`Disk::create_dir_all`].
     fn create_dir(&self, path: &Path) -> io::Result<()> {
+        if path == self.0.data_dir.join(chronik_quorum::log::local::DIRECTORY) {
+            return self.0.with_space(Priority::Metadata, 0, &|| self.0.disk.create_dir(path));
+        }
         if !self.0.allows(Priority::Records) {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -363,6 +367,12 @@ mod tests {
         assert!(!append(&disk, INDEX, MIB), "partition files may use only a quarter of the reserve");
         assert!(append(&disk, METADATA, 3 * MIB));
         assert!(!append(&disk, INDEX, 1));
+        // A node that has moved a corrupt metadata log aside must be able to create a new one (seed 12883).
+        disk.remove_dir_all(Path::new("/data/__meta-0")).expect("the directory is removed");
+        assert!(
+            disk.create_dir(Path::new("/data/u-0")).is_err() && disk.create_dir(Path::new("/data/__meta-0")).is_ok()
+        );
+        assert!(append(&disk, METADATA, 3 * MIB));
 
         inner.set_capacity(6 * MIB);
         disk.replenish();

@@ -233,7 +233,9 @@ async fn resume_membership(
     if log_end > opened.log_end() && !node.rejoin_addresses.is_empty() {
         return Ok(Membership::Outdated { log_end });
     }
-    if let Some(reason) = membership::detect_removal(member_id, image, &responses) {
+    // A copy can predate a rejoin that gave this data directory a new member ID. The caller then replaces the copy.
+    let has_rejoined = log_end > 0 && opened.is_copy() && !node.rejoin_addresses.is_empty();
+    if let Some(reason) = membership::detect_removal(member_id, image, &responses).filter(|_| !has_rejoined) {
         return Err(StartError::RemovedFromCluster(reason));
     }
     let is_in = |all: &[HostPort], address: &str| all.iter().any(|one| one.to_string() == address);

@@ -12,12 +12,15 @@ use chronik_protocol::Uuid;
 use chronik_protocol::types::BrokerId;
 use chronik_quorum::{ControllerHandle, SubmitError};
 use tokio::time::{Instant, sleep};
+use tracing::warn;
 
 use super::advertised::with_default_host;
 use crate::error::StartError;
 
 /// Backoff between registration attempts.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// The interval between warnings while the registration does not succeed.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The broker epochs that a registration establishes.
 #[derive(Clone, Copy)]
@@ -65,7 +68,7 @@ impl Registration {
         max_wait: Duration,
     ) -> Result<BrokerEpochs, StartError> {
         let request = RegisterBroker { broker_id: node_id, ..self.0.clone() };
-        let deadline = Instant::now() + max_wait;
+        let (deadline, mut warn_at) = (Instant::now() + max_wait, Instant::now() + WARNING_INTERVAL);
         loop {
             let replaces = controller.image().broker(node_id).map_or(-1, |broker| broker.epoch);
             let request = RegisterBroker { previous_epoch: Some(replaces), ..request.clone() };
@@ -83,6 +86,10 @@ impl Registration {
             };
             if is_final || Instant::now() >= deadline {
                 return Err(StartError::Register(reason));
+            }
+            if Instant::now() >= warn_at {
+                warn_at = Instant::now() + WARNING_INTERVAL;
+                warn!(metadata_offset = %controller.image().offset(), "still waiting to register with the controller: {reason}");
             }
             sleep(RETRY_BACKOFF).await;
         }

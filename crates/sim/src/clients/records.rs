@@ -312,10 +312,12 @@ pub async fn audit(run: &RunContext) {
             for replica in topics::replicas(run, partition).await {
                 let on_replica = read_all(&mut Client::new(&run.only(&replica)), partition, start).await?;
                 if on_replica != on_leader {
-                    let (replica_last, leader_last) = (on_replica.last_key_value(), on_leader.last_key_value());
+                    let differs = |key: &&(i32, i64)| on_replica.get(key) != on_leader.get(key);
+                    let first = on_replica.keys().chain(on_leader.keys()).filter(differs).min();
+                    let [actual, expected] = [&on_replica, &on_leader].map(|log| first.and_then(|key| log.get(key)));
                     return Err(format!(
-                        "D6: partition {partition} differs on {replica}: its last record is {replica_last:?}, and \
-                         the leader's is {leader_last:?}"
+                        "D6: partition {partition} first differs on {replica} at {first:?}: it has {actual:?}, and \
+                         the leader has {expected:?}"
                     ));
                 }
             }

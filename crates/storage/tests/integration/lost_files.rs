@@ -58,6 +58,21 @@ fn read_and_repair(log: &mut Log, batches: &[Vec<u8>], case: &str) {
     }
 }
 
+/// Both losses are at the end of the same file, so the repair of the first moves the position of the second (seed
+/// 14977).
+#[test]
+fn truncated_segment_whose_successor_is_lost_later_is_repaired_in_order() {
+    let (disk, batches) = write_log();
+    let (names, reopen) =
+        (log_names(&disk), || open(&disk, &replica(false), with_recovery_point(END), LastShutdown::Unclean).0);
+    disk.corrupt(&dir().join(&names[2]), |bytes| bytes.truncate(batches[0].len())).expect("cut the file");
+    drop(reopen());
+    delete(&disk, &names[3]);
+    let mut log = reopen();
+    read_and_repair(&mut log, &batches, "first pass");
+    assert_eq!(read_all(&log), batches);
+}
+
 #[test]
 fn deleted_or_truncated_file_hides_no_record() {
     let (pristine, batches) = write_log();
