@@ -123,9 +123,8 @@ impl Audit {
     pub(crate) fn log_node_impersonation(&self, origin: &Origin, listener: &NodeListener) -> String {
         let mut reason =
             format!("{} sent an inter-node request but is not authorized as a cluster node", origin.principal);
-        if origin.listener != listener.index {
-            let name = &self.settings.config().listeners[listener.index].name;
-            reason += &format!(" on this listener; nodes must send this request to listener {name}");
+        if Some(origin.listener) != listener.index {
+            reason += &format!(" on this listener; nodes must send this request to listener {}", listener.config.name);
         }
         self.log_refusal(origin, reason)
     }

@@ -64,7 +64,7 @@ pub(crate) fn start_disk_check(broker: &Arc<MaintenanceContext>) {
 }
 
 fn has_peers(broker: &MaintenanceContext) -> bool {
-    broker.controller.image().brokers().nth(1).is_some()
+    broker.controller.image().nodes().nth(1).is_some()
 }
 
 fn check_disk(broker: &MaintenanceContext) {

@@ -210,7 +210,7 @@ pub struct Start {
     /// Address to listen on for Kafka clients [default: 127.0.0.1:9092]
     #[arg(long, value_name = "HOST:PORT", value_parser = host_port)]
     pub listen: Option<String>,
-    /// Address to serve health checks and metrics on [default: 127.0.0.1:9644]
+    /// Address to serve health checks and metrics on [default: 127.0.0.1:9644, or the next free port]
     #[arg(long, value_name = "HOST:PORT")]
     pub http: Option<String>,
     /// ID of this node [default: assigned by the cluster; 1 for a standalone node]

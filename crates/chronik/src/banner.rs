@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use chronik_config::{BrokerConfig, FlushMode, SecurityProtocol};
+use chronik_config::{BrokerConfig, FlushMode, Roles, SecurityProtocol};
 
 use crate::ready::Ready;
 
@@ -17,7 +17,10 @@ pub fn print(ready: &Ready, config: &BrokerConfig, startup_ms: u64) -> io::Resul
         FlushMode::Async => "flush.mode=async: acknowledged writes can be lost on power failure",
     };
     writeln!(out, "Chronik {} is ready after {startup_ms} ms", env!("CARGO_PKG_VERSION"))?;
-    writeln!(out, "  bootstrap.servers  {bootstrap}")?;
+    match config.roles {
+        Roles::ControllerOnly => writeln!(out, "  controller         {bootstrap}")?,
+        Roles::Combined | Roles::BrokerOnly => writeln!(out, "  bootstrap.servers  {bootstrap}")?,
+    }
     for http in ready.nodes.iter().filter_map(|node| node.http.as_ref()) {
         let has_tls = config.http_security_listener.is_some_and(|index| config.listeners[index].tls.is_some());
         let scheme = if has_tls { "https" } else { "http" };
@@ -26,6 +29,10 @@ pub fn print(ready: &Ready, config: &BrokerConfig, startup_ms: u64) -> io::Resul
     writeln!(out, "  data               {}  ({durability})", config.data_dir.display())?;
     for node in &ready.nodes {
         writeln!(out, "  cluster            {}  node {}", ready.cluster_id, node.node_id)?;
+    }
+    if config.roles == Roles::ControllerOnly {
+        writeln!(out, "This node is a dedicated controller. Clients connect to the brokers.")?;
+        return out.flush();
     }
     if is_secured {
         writeln!(

@@ -27,7 +27,7 @@ pub struct Ready {
 pub struct ReadyNode {
     pub node_id: i32,
     pub pid: u32,
-    /// The address of the first listener that is not a controller listener.
+    /// The address of the first listener that is not a controller listener, or of a dedicated controller's first one.
     pub bootstrap_server: String,
     /// The address of each listener, by listener name.
     pub listeners: BTreeMap<String, String>,
@@ -39,7 +39,7 @@ impl Ready {
     /// Describes the broker that runs in this process.
     pub fn of_broker(broker: &Broker, config: &BrokerConfig) -> Ready {
         let listeners = config.listeners.iter().zip(broker.addresses().iter().copied());
-        let client_listener = listeners.clone().find(|(listener, _)| !listener.controller);
+        let client_listener = listeners.clone().min_by_key(|(listener, _)| listener.controller);
         let bootstrap = client_listener.map(|(listener, bound)| client_address(listener, bound)).unwrap_or_default();
         let node = ReadyNode {
             node_id: broker.identity().node_id.0,

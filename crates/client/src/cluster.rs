@@ -60,6 +60,14 @@ pub struct QuorumMember {
     pub image: Option<ReplicaImage>,
 }
 
+impl QuorumMember {
+    /// Returns whether the node sends heartbeats to the active controller and is not fenced. Unlike [`Client::nodes`],
+    /// this covers dedicated controllers. It is always false for Apache Kafka.
+    pub fn is_unfenced(&self) -> bool {
+        self.image.is_some_and(|image| !image.is_fenced)
+    }
+}
+
 impl Quorum {
     fn leader(&self) -> Option<&QuorumMember> {
         self.members.iter().find(|member| member.node_id == self.leader_id)

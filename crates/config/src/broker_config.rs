@@ -15,6 +15,7 @@ use crate::inter_broker::{self, InterBrokerConfig};
 use crate::layer::ConfigOrigin;
 use crate::listener::{self, Listener};
 use crate::quorum::{self, QuorumConfig};
+use crate::roles::Roles;
 use crate::sasl::{self, DelegationTokenConfig};
 use crate::security_checks::{self, IncompleteSetting};
 use crate::settings::{Settings, get_u64, get_usize};
@@ -42,6 +43,8 @@ pub struct BrokerConfig {
     pub node_id: i32,
     /// Whether the node ID was configured explicitly. If so, it must match the ID stored in the data directory.
     pub is_node_id_set: bool,
+    /// `process.roles`
+    pub roles: Roles,
     /// Addresses of the metadata quorum's nodes.
     pub quorum: QuorumConfig,
     /// Listeners and credentials for connections between nodes.
@@ -59,10 +62,12 @@ pub struct BrokerConfig {
     pub initial_broker_registration_timeout_ms: u64,
     /// `broker.rack`
     pub rack: Option<String>,
-    /// `listeners`, combined with `advertised.listeners`. At least one entry is not a controller listener.
+    /// `listeners`, combined with `advertised.listeners`. There is at least one.
     pub listeners: Vec<Listener>,
     /// `http.listener`, or `None` if the HTTP server is disabled.
     pub http_listener: Option<HostPort>,
+    /// The last port that the HTTP server tries if the port in `http_listener` is in use.
+    pub http_last_port: u16,
     /// `http.allowed.hosts`
     pub http_allowed_hosts: Vec<String>,
     /// Index into `listeners` of the listener named by `http.security.listener.name`. That listener always requires
@@ -70,7 +75,8 @@ pub struct BrokerConfig {
     pub http_security_listener: Option<usize>,
     /// Delegation token settings, or `None` if delegation tokens are disabled.
     pub delegation_tokens: Option<DelegationTokenConfig>,
-    /// Whether audit events are written to the audit topic. Requires both `audit.topic.enable` and an authorizer.
+    /// Whether audit events are written to the audit topic. Requires `audit.topic.enable`, an authorizer and the
+    /// broker role.
     pub has_audit_topic: bool,
     /// Rules from `super.users` and `allow.everyone.if.no.acl.found`, or `None` if `authorizer.class.name` is empty.
     pub authorizer: Option<AuthorizerRules>,
@@ -230,9 +236,15 @@ impl BrokerConfig {
     /// - `zookeeper.connect` is set, and no setting lists the other nodes;
     /// - two settings conflict, such as `node.id` and `broker.id`.
     pub fn resolve(settings: &Settings) -> Result<BrokerConfig, ConfigError> {
-        let listeners = listener::resolve(settings)?;
-        security_checks::reject_unsupported(settings, &listeners)?;
-        let http_listener = http_listener(settings)?;
+        let roles = Roles::resolve(settings);
+        let listeners = listener::resolve(settings, roles)?;
+        let configured_id = node_id(settings)?;
+        let quorum = quorum::resolve(settings, configured_id, &listeners)?;
+        let inter_broker = inter_broker::resolve(settings, &listeners, roles, !quorum.peers.is_empty());
+        let used_listeners =
+            inter_broker.as_ref().map_or_else(|_| listeners.clone(), |used| used.with_remote_listener(&listeners));
+        security_checks::reject_unsupported(settings, &used_listeners, roles)?;
+        let (http_listener, http_last_port) = http_listener(settings)?.unzip();
         let insecure = settings.bool("allow.insecure.listeners");
         let http_security_listener = http_security_listener(settings, &listeners)?;
         let authorizer = authorizer::resolve(settings)?;
@@ -240,7 +252,7 @@ impl BrokerConfig {
             let is_http_secured = http_security_listener.is_some_and(|index| listeners[index].tls.is_some());
             reject_exposed_listeners(settings, &listeners, http_listener.as_ref().filter(|_| !is_http_secured))?;
             if let Some(IncompleteSetting { key, at, needs }) =
-                security_checks::find_incomplete(settings, &listeners, authorizer.is_some()).pop()
+                security_checks::find_incomplete(settings, &used_listeners, roles, authorizer.is_some()).pop()
             {
                 return Err(ConfigError::IncompleteSecurity { key, at, needs });
             }
@@ -251,13 +263,13 @@ impl BrokerConfig {
                 "false in the static configuration; use `chronik node drain` to drain a running broker",
             ));
         }
-        let configured_id = node_id(settings)?;
-        let quorum = quorum::resolve(settings, configured_id, &listeners)?;
-        let inter_broker = inter_broker::resolve(settings, &listeners, !quorum.peers.is_empty())?;
-        quorum::reject_zookeeper(settings, &listeners[inter_broker.controllers.index])?;
+        let inter_broker = inter_broker?;
+        quorum::reject_zookeeper(settings, &inter_broker.controllers.config)?;
+        roles.check_has_controllers(settings, !quorum.peers.is_empty())?;
         Ok(BrokerConfig {
             node_id: configured_id.unwrap_or(if quorum.peers.is_empty() { settings.int("node.id") } else { -1 }),
             is_node_id_set: configured_id.is_some(),
+            roles,
             quorum,
             inter_broker,
             thread_counts: [
@@ -274,10 +286,13 @@ impl BrokerConfig {
             rack: settings.text("broker.rack").filter(|rack| !rack.is_empty()),
             listeners,
             http_listener,
+            http_last_port: http_last_port.unwrap_or(0),
             http_allowed_hosts: settings.list("http.allowed.hosts").unwrap_or_default(),
             http_security_listener,
             delegation_tokens: sasl::delegation_tokens(settings),
-            has_audit_topic: authorizer.is_some() && settings.bool("audit.topic.enable"),
+            has_audit_topic: authorizer.is_some()
+                && settings.bool("audit.topic.enable")
+                && roles != Roles::ControllerOnly,
             authorizer,
             insecure,
             data_dir: data_dir(settings)?,
@@ -366,12 +381,13 @@ impl BrokerConfig {
     pub fn is_internal_listener(&self, listener: usize) -> bool {
         let has_client_listener = || self.listeners.iter().filter(|listener| !listener.controller).count() > 1;
         self.listeners.get(listener).is_some_and(|listener| listener.controller)
-            || self.inter_broker.brokers.index == listener && has_client_listener()
+            || self.inter_broker.brokers.index == Some(listener) && has_client_listener()
     }
 
     /// Returns a warning for each security setting that has no effect because a setting that it depends on is missing.
     pub fn security_warnings(&self, settings: &Settings) -> Vec<Warning> {
-        let incomplete = security_checks::find_incomplete(settings, &self.listeners, self.authorizer.is_some());
+        let listeners = self.inter_broker.with_remote_listener(&self.listeners);
+        let incomplete = security_checks::find_incomplete(settings, &listeners, self.roles, self.authorizer.is_some());
         incomplete.into_iter().map(|IncompleteSetting { key, at, .. }| Warning::NoEffect { key, at }).collect()
     }
 }
@@ -449,14 +465,24 @@ fn http_security_listener(settings: &Settings, listeners: &[Listener]) -> Result
         .ok_or_else(|| settings.invalid_value(KEY, "the name of a listener that uses SASL or ssl.client.auth=required"))
 }
 
-fn http_listener(settings: &Settings) -> Result<Option<HostPort>, ConfigError> {
+/// Returns the first address that the HTTP server tries, and the last port.
+fn http_listener(settings: &Settings) -> Result<Option<(HostPort, u16)>, ConfigError> {
     let text = settings.text("http.listener").unwrap_or_default();
     if text.is_empty() {
         return Ok(None);
     }
-    let malformed =
-        || settings.invalid_value("http.listener", "host:port, or an empty value to disable the HTTP server");
-    HostPort::parse(&text).map(Some).ok_or_else(malformed)
+    let (first, last) = match text.trim().rsplit_once('-').map(|(first, last)| (first, last.parse::<u16>())) {
+        Some((first, Ok(last))) => (first, Some(last)),
+        _ => (&*text, None),
+    };
+    let range = HostPort::parse(first).map(|first| (last.unwrap_or(first.port), first));
+    match range.filter(|(last, first)| first.port <= *last) {
+        Some((last, first)) => Ok(Some((first, last))),
+        None => Err(settings.invalid_value(
+            "http.listener",
+            "host:port, host:first-last, or an empty value to disable the HTTP server",
+        )),
+    }
 }
 
 fn node_id(settings: &Settings) -> Result<Option<i32>, ConfigError> {

@@ -141,9 +141,18 @@ pub enum ListenerError {
     /// There are no listeners, or only controller listeners.
     #[error(
         "listeners has no listener for clients ({at}); add at least one listener that is not in \
-         controller.listener.names"
+         controller.listener.names, or set process.roles=controller"
     )]
     NoClientListener {
+        /// Where the setting that lists the listeners was specified, such as a file and line.
+        at: Box<SettingLocation>,
+    },
+    /// A dedicated controller has no listener, or one that is not a controller listener.
+    #[error(
+        "a node with process.roles=controller needs a controller listener and must have no other listener ({at}); set, \
+         for example, listeners=CONTROLLER://:9093 and controller.listener.names=CONTROLLER"
+    )]
+    ControllerListenersOnly {
         /// Where the setting that lists the listeners was specified, such as a file and line.
         at: Box<SettingLocation>,
     },

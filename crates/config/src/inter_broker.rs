@@ -5,8 +5,9 @@ use chronik_security::sasl::Mechanism;
 
 use crate::error::{ConfigError, ListenerError};
 use crate::layer::ConfigOrigin;
-use crate::listener::{Listener, SecurityProtocol};
+use crate::listener::{self, Listener, SecurityProtocol};
 use crate::listener_settings::ListenerSettings;
+use crate::roles::Roles;
 use crate::sasl;
 use crate::settings::Settings;
 use crate::value::Password;
@@ -15,7 +16,8 @@ use crate::value::Password;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InterBrokerConfig {
     /// The listener for replica fetches: the one named by `inter.broker.listener.name`, or else one that uses
-    /// `security.inter.broker.protocol`, preferably the listener named after that protocol.
+    /// `security.inter.broker.protocol`, preferably the listener named after that protocol. On a dedicated controller,
+    /// it equals `controllers`.
     pub brokers: NodeListener,
     /// The listener for metadata replication and requests to the controller: the first controller listener, or the
     /// inter-broker listener if there is none.
@@ -25,10 +27,11 @@ pub struct InterBrokerConfig {
 /// A listener that carries traffic between nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeListener {
-    /// Index of this listener in `BrokerConfig::listeners`.
-    pub index: usize,
-    /// Whether the listener requires authentication, with SASL or a client certificate.
-    pub authenticates: bool,
+    /// Index of this listener in `BrokerConfig::listeners`, or `None` for the controller listener of a broker-only node
+    /// that connects to the controllers but accepts no connections from them.
+    pub index: Option<usize>,
+    /// The listener's name and security settings.
+    pub config: Listener,
     /// The SASL credentials that this node presents to other nodes. `None` if the listener does not use SASL or has no
     /// usable credentials.
     pub login: Option<NodeCredentials>,
@@ -54,19 +57,39 @@ pub struct NodeCredentials {
 pub(crate) fn resolve(
     settings: &Settings,
     listeners: &[Listener],
+    roles: Roles,
     has_peers: bool,
 ) -> Result<InterBrokerConfig, ConfigError> {
-    let node_listener = |index: usize| {
-        let listener: &Listener = &listeners[index];
-        let login = node_credentials(settings, listener)?;
-        if has_peers && login.is_none() && listener.sasl.is_some() {
-            return Err(ListenerError::NoNodeCredentials { listener: listener.name.clone() }.into());
+    let node_listener = |index: Option<usize>, config: Listener| {
+        let login = node_credentials(settings, &config)?;
+        if has_peers && login.is_none() && config.sasl.is_some() {
+            return Err(ListenerError::NoNodeCredentials { listener: config.name }.into());
         }
-        Ok::<_, ConfigError>(NodeListener { index, authenticates: listener.authenticates(), login })
+        Ok::<_, ConfigError>(NodeListener { index, config, login })
     };
-    let brokers = inter_broker_listener_index(settings, listeners)?;
-    let controllers = listeners.iter().position(|listener| listener.controller).unwrap_or(brokers);
-    Ok(InterBrokerConfig { brokers: node_listener(brokers)?, controllers: node_listener(controllers)? })
+    let own = |index: usize| node_listener(Some(index), listeners[index].clone());
+    let brokers = match roles {
+        Roles::ControllerOnly => own(0)?,
+        Roles::Combined | Roles::BrokerOnly => own(inter_broker_listener_index(settings, listeners)?)?,
+    };
+    let controllers = match listeners.iter().position(|listener| listener.controller) {
+        Some(index) => own(index)?,
+        None if roles == Roles::BrokerOnly
+            && let Some(remote) = listener::remote_controller_listener(settings)? =>
+        {
+            node_listener(None, remote)?
+        }
+        None => brokers.clone(),
+    };
+    Ok(InterBrokerConfig { brokers, controllers })
+}
+
+impl InterBrokerConfig {
+    /// Returns this node's `listeners`, followed by the controllers' listener if this node only connects to it.
+    pub(crate) fn with_remote_listener(&self, listeners: &[Listener]) -> Vec<Listener> {
+        let remote = self.controllers.index.is_none().then_some(&self.controllers.config);
+        listeners.iter().chain(remote).cloned().collect()
+    }
 }
 
 fn inter_broker_listener_index(settings: &Settings, listeners: &[Listener]) -> Result<usize, ConfigError> {

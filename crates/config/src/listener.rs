@@ -6,6 +6,7 @@ use crate::error::{ConfigError, ListenerError};
 use crate::host_port::HostPort;
 use crate::layer::{ConfigOrigin, SettingLocation};
 use crate::listener_settings::ListenerSettings;
+use crate::roles::Roles;
 use crate::sasl::{self, SaslConfig};
 use crate::settings::Settings;
 use crate::tls::{self, ClientAuth, TlsConfig};
@@ -83,8 +84,8 @@ pub struct Listener {
 /// # Errors
 ///
 /// Returns an error if a listener is malformed, duplicated or has no security protocol, if its TLS or SASL settings are
-/// missing or unsupported, if an advertised listener is invalid, or if there is no listener for clients.
-pub(crate) fn resolve(settings: &Settings) -> Result<Vec<Listener>, ConfigError> {
+/// missing or unsupported, if an advertised listener is invalid, or if the listeners do not suit `roles`.
+pub(crate) fn resolve(settings: &Settings, roles: Roles) -> Result<Vec<Listener>, ConfigError> {
     let key = listeners_key(settings);
     let at = Box::new(settings.location(key));
     let advertised = parse_advertised(settings)?;
@@ -94,8 +95,7 @@ pub(crate) fn resolve(settings: &Settings) -> Result<Vec<Listener>, ConfigError>
     };
     reject_duplicate_ports(key, &addresses, &at)?;
     let protocols = protocol_map(settings)?;
-    let controllers: Vec<String> =
-        settings.list("controller.listener.names").unwrap_or_default().iter().map(|n| n.to_ascii_uppercase()).collect();
+    let controllers = controller_listener_names(settings);
     let mut advertised: BTreeMap<String, HostPort> = advertised.into_iter().collect();
     let mut listeners = Vec::new();
     for (name, address) in addresses {
@@ -126,10 +126,50 @@ pub(crate) fn resolve(settings: &Settings) -> Result<Vec<Listener>, ConfigError>
         let at = settings.location("advertised.listeners").into();
         return Err(ListenerError::AdvertisedUnknown { name, at }.into());
     }
-    if listeners.iter().all(|listener| listener.controller) {
-        return Err(ListenerError::NoClientListener { at }.into());
+    let has_client_listener = listeners.iter().any(|listener| !listener.controller);
+    match roles {
+        Roles::ControllerOnly if has_client_listener || listeners.is_empty() => {
+            Err(ListenerError::ControllerListenersOnly { at }.into())
+        }
+        Roles::Combined | Roles::BrokerOnly if !has_client_listener => {
+            Err(ListenerError::NoClientListener { at }.into())
+        }
+        _ => Ok(listeners),
     }
-    Ok(listeners)
+}
+
+fn controller_listener_names(settings: &Settings) -> Vec<String> {
+    settings.list("controller.listener.names").unwrap_or_default().iter().map(|n| n.to_ascii_uppercase()).collect()
+}
+
+/// Returns the client-side settings of the first listener in `controller.listener.names`, for a broker that connects to
+/// that listener without having it. Returns `None` if the setting is empty.
+///
+/// # Errors
+///
+/// Returns an error if the listener has no security protocol, or if its TLS or SASL settings are missing or
+/// unsupported.
+pub(crate) fn remote_controller_listener(settings: &Settings) -> Result<Option<Listener>, ConfigError> {
+    let Some(name) = controller_listener_names(settings).into_iter().next() else { return Ok(None) };
+    let Some(security_protocol) = protocol_map(settings)?.protocol_for(&name, true) else {
+        return Err(
+            ListenerError::NoProtocol { name, at: settings.location("controller.listener.names").into() }.into()
+        );
+    };
+    let listener_settings = ListenerSettings::new(settings, &name);
+    let sasl = security_protocol.has_sasl().then(|| sasl::resolve_client(&listener_settings));
+    let tls = security_protocol.has_tls().then(|| tls::resolve(&name, sasl.is_some(), &listener_settings));
+    Ok(Some(Listener {
+        address: HostPort { host: String::new(), port: 0 },
+        security_protocol,
+        sasl,
+        tls: tls.transpose()?,
+        controller: true,
+        advertised: None,
+        max_connections: None,
+        max_connection_creation_rate: None,
+        name,
+    }))
 }
 
 /// Returns the name of the setting that determines the bind addresses, normally `listeners`. As in Kafka container

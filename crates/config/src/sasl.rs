@@ -17,9 +17,9 @@ const JAAS_KEY: &str = "sasl.jaas.config";
 const USER_OPTION_PREFIX: &str = "user_";
 
 /// The SASL settings of a listener.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SaslConfig {
-    /// The enabled mechanisms. Never empty.
+    /// The enabled mechanisms. A listener of this node has at least one.
     pub mechanisms: Vec<Mechanism>,
     /// Passwords of SASL/PLAIN users, by username. SCRAM credentials are stored in the metadata log instead.
     pub passwords: BTreeMap<String, Password>,
@@ -104,6 +104,13 @@ pub(crate) fn resolve(listener: &str, settings: &ListenerSettings<'_>) -> Result
         failed_authentication_delay_ms: settings.long("connection.failed.authentication.delay.ms").unsigned_abs(),
         max_receive_bytes: u32::try_from(settings.long("sasl.server.max.receive.size")).unwrap_or(u32::MAX),
     })
+}
+
+/// Returns the SASL settings of another node's controller listener. They contain only the mechanisms that this node may
+/// use: `sasl.mechanism.controller.protocol`, followed by the enabled ones.
+pub(crate) fn resolve_client(settings: &ListenerSettings<'_>) -> SaslConfig {
+    let names = settings.text("sasl.mechanism.controller.protocol").into_iter().chain(settings.list(MECHANISMS_KEY));
+    SaslConfig { mechanisms: names.filter_map(|name| Mechanism::parse(&name)).collect(), ..SaslConfig::default() }
 }
 
 /// Returns the `username` and `password` options of the login module for `mechanism`, or `None` if either is missing.

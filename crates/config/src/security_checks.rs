@@ -4,6 +4,7 @@
 use crate::error::ConfigError;
 use crate::layer::SettingLocation;
 use crate::listener::Listener;
+use crate::roles::Roles;
 use crate::settings::{Setting, Settings};
 use crate::table;
 use crate::tls::ClientAuth;
@@ -29,14 +30,15 @@ const LISTENER_DEPENDENT_KEYS: [(&str, ListenerPredicate); 6] = [
 ];
 
 /// Rejects security settings that Chronik does not implement or that no listener uses. The error lists all of them.
-pub(crate) fn reject_unsupported(settings: &Settings, listeners: &[Listener]) -> Result<(), ConfigError> {
+pub(crate) fn reject_unsupported(settings: &Settings, listeners: &[Listener], roles: Roles) -> Result<(), ConfigError> {
     let ineffective = settings.iter_configured().filter(|(name, setting)| {
         let Some(key) = table::broker_key(name) else { return false };
         let uses_setting = LISTENER_DEPENDENT_KEYS
             .iter()
             .find(|(setting_name, _)| *setting_name == key.name)
             .map(|(_, uses_setting)| uses_setting);
-        let is_unused = uses_setting.is_some_and(|uses_setting| !affected_listeners(name, listeners).any(uses_setting));
+        let is_unused = !is_for_brokers(name, listeners, roles)
+            && uses_setting.is_some_and(|uses_setting| !affected_listeners(name, listeners).any(uses_setting));
         (is_unused && is_customized(key, &setting.value)) || is_unsupported(key, &setting.value)
     });
     let rejected: Vec<_> = ineffective.map(|(name, setting)| (name.to_owned(), setting.at.clone())).collect();
@@ -57,10 +59,11 @@ pub(crate) struct IncompleteSetting {
 pub(crate) fn find_incomplete(
     settings: &Settings,
     listeners: &[Listener],
+    roles: Roles,
     has_authorizer: bool,
 ) -> Vec<IncompleteSetting> {
     let check = |(name, setting): (&str, &Setting)| {
-        let key = table::broker_key(name)?;
+        let key = table::broker_key(name).filter(|_| !is_for_brokers(name, listeners, roles))?;
         let is_unused = |uses_setting: ListenerPredicate| {
             is_customized(key, &setting.value) && !affected_listeners(name, listeners).any(uses_setting)
         };
@@ -91,6 +94,12 @@ pub(crate) fn find_incomplete(
         Some(IncompleteSetting { key: name.to_owned(), at: setting.at.clone().into(), needs })
     };
     settings.iter_configured().filter_map(check).collect()
+}
+
+/// Returns whether this node is a dedicated controller and `key` names a listener that it does not have. Controllers
+/// often share a configuration template with the brokers.
+fn is_for_brokers(key: &str, listeners: &[Listener], roles: Roles) -> bool {
+    roles == Roles::ControllerOnly && affected_listeners(key, listeners).next().is_none()
 }
 
 /// Returns the listener named in the `listener.name.` prefix of `key`, or all listeners if `key` has no such prefix.

@@ -47,6 +47,8 @@ features! {
     Transactions = 3,
     /// The image assigns the offsets of `__consumer_offsets` and `__transaction_state` (decision 0054).
     SystemTopics = 3,
+    /// A node can be only a broker or only a controller (decision 0056).
+    NodeRoles = 4,
 }
 
 /// Returns the level that a node supports if its message does not state one.
@@ -92,10 +94,10 @@ impl Image {
     pub fn check_feature_level(&self, request: &Request) -> Result<(), FeatureLevelError> {
         let (level, feature) = (self.feature_level(), request.feature());
         let supported = match request {
+            _ if !self.supports(feature) => return Err(FeatureLevelError::RequestTooNew { level, feature }),
             Request::JoinQuorum(request) => request.supported_level,
             Request::RegisterBroker(request) => request.supported_level,
-            _ if self.supports(feature) => return Ok(()),
-            _ => return Err(FeatureLevelError::RequestTooNew { level, feature }),
+            _ => return Ok(()),
         };
         if supported < level { Err(FeatureLevelError::NodeTooOld { level, supported }) } else { Ok(()) }
     }
@@ -117,6 +119,8 @@ impl Record {
             MarkersReplicated(_) => Feature::Transactions,
             SystemPartition(_) => Feature::SystemTopics,
             RemovalBound(_) => Feature::RemovalBounds,
+            QuorumMember(member) if member.is_broker_only => Feature::NodeRoles,
+            RegisterBroker(node) if node.is_controller_only => Feature::NodeRoles,
             Group(record) => with_owner(&record.owner),
             ConsumerGroup(record) => with_owner(&record.owner),
             OffsetCommit(record) => with_owner(&record.owner),
@@ -153,6 +157,7 @@ impl Request {
             ReportLogs(_) => Feature::LogReports,
             ChangeLogStarts(_) => Feature::CommittedLogStarts,
             ReportCompaction(_) => Feature::RemovalBounds,
+            RegisterBroker(node) if node.is_controller_only => Feature::NodeRoles,
             CoordinatorWrite(write) => write.request.feature(),
             Activate(_) | JoinQuorum(_) | RegisterBroker(_) | UnregisterBroker(_) | UpdateFeatures(_) => Feature::Base,
             CreateTopics(_) | DeleteTopics(_) | CreatePartitions(_) | SetConfigs(_) | ChangeLogStart(_) => {

@@ -198,9 +198,14 @@ pub struct QuorumMember {
     /// The host at which other nodes connect to the member.
     #[prost(string, tag = "5")]
     pub host: String,
-    /// The port at which other nodes connect to the member.
+    /// The port at which other nodes connect to the member, or 0 if the member has no listener for them. Such a member
+    /// polls the voters for its Raft messages.
     #[prost(uint32, tag = "6")]
     pub port: u32,
+    /// Whether the member has `process.roles=broker`, so that it must not become a voter.
+    #[prost(bool, tag = "7")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_broker_only: bool,
 }
 
 impl QuorumMember {
@@ -262,6 +267,10 @@ pub struct RegisterBroker {
     /// which its `broker.drain` setting last changed. Each of these events can move group coordinators.
     #[prost(int64, tag = "8")]
     pub state_change_offset: i64,
+    /// Whether the node has `process.roles=controller`, so that it hosts no replicas and serves no clients.
+    #[prost(bool, tag = "9")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_controller_only: bool,
 }
 
 /// A record that permanently removes a broker's registration and its dynamic configs.

@@ -376,6 +376,9 @@ pub struct JoinQuorum {
     /// The highest feature level that the node supports.
     #[serde(default = "base_level")]
     pub supported_level: u32,
+    /// Whether the node has `process.roles=broker`. The controller ignores this below the feature level for node roles.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_broker_only: bool,
 }
 
 /// The response to a successful [`JoinQuorum`] request.
@@ -567,6 +570,9 @@ pub struct RegisterBroker {
     /// The highest feature level that the broker supports.
     #[serde(default = "base_level")]
     pub supported_level: u32,
+    /// Whether the node has `process.roles=controller`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_controller_only: bool,
 }
 
 /// The response to a successful broker registration.

@@ -15,6 +15,8 @@ pub struct ReplicaImage {
     /// The offset and 128-bit hash of a recent metadata image, if available. Two nodes have diverged if they report
     /// different hashes for the same offset.
     pub image: Option<(Offset, [u64; 2])>,
+    /// Whether the node is fenced. No Kafka API reports this for a dedicated controller.
+    pub is_fenced: bool,
 }
 
 impl ReplicaImage {
@@ -28,6 +30,9 @@ impl ReplicaImage {
             field.put_u64(high);
             field.put_u64(low);
         }
+        if self.is_fenced {
+            field.put_u8(1);
+        }
         state.with_replica_image(RawBytes(field.freeze()))
     }
 
@@ -37,7 +42,7 @@ impl ReplicaImage {
         let mut field: Bytes = state.replica_image.0.clone();
         let applied = Offset(field.try_get_i64().ok()?);
         let image = (field.len() >= 24).then(|| (Offset(field.get_i64()), [field.get_u64(), field.get_u64()]));
-        Some(ReplicaImage { applied, image })
+        Some(ReplicaImage { applied, image, is_fenced: field.try_get_u8() == Ok(1) })
     }
 }
 
@@ -50,7 +55,8 @@ mod tests {
 
     #[test]
     fn tagged_field_has_pinned_bytes() {
-        let state = ReplicaImage { applied: Offset(258), image: None }.attach_to(ReplicaState::default());
+        let state =
+            ReplicaImage { applied: Offset(258), image: None, is_fenced: false }.attach_to(ReplicaState::default());
         let partition = PartitionData::default().with_observers(vec![state]);
         let topic = TopicData::default().with_partitions(vec![partition]);
         let response = DescribeQuorumResponse::default().with_topics(vec![topic]);
@@ -62,8 +68,9 @@ mod tests {
 
     #[test]
     fn tagged_field_round_trips() {
-        for image in [None, Some((Offset(7), [1, u64::MAX]))] {
-            let expected = ReplicaImage { applied: Offset(9), image };
+        let hashed = Some((Offset(7), [1, u64::MAX]));
+        for (image, is_fenced) in [(None, false), (None, true), (hashed, false), (hashed, true)] {
+            let expected = ReplicaImage { applied: Offset(9), image, is_fenced };
             assert_eq!(ReplicaImage::from_state(&expected.attach_to(ReplicaState::default())), Some(expected));
         }
         assert_eq!(

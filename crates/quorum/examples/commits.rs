@@ -105,6 +105,7 @@ async fn restart_ms(env: &Env, dir: &Path, writer: Writer) -> f64 {
             has_log: false,
             is_empty: true,
             supported_level: LATEST_LEVEL,
+            is_broker_only: false,
         };
         wait(Some(controller.queue(Request::JoinQuorum(join)))).await;
     }
@@ -160,6 +161,7 @@ async fn prepare(controller: &ControllerHandle) -> TopicId {
         rack: None,
         previous_epoch: None,
         supported_level: LATEST_LEVEL,
+        is_controller_only: false,
     };
     controller.register_broker(broker).await.expect("the controller responds").expect("the broker is registered");
     let topic =

@@ -51,6 +51,9 @@ pub struct DiscoveryInfo {
     /// The feature level of the node's cluster, or 0 if the node does not know it.
     #[serde(default)]
     pub cluster_level: u32,
+    /// Whether the node has `process.roles=broker`, so that it cannot bootstrap a cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_broker_only: bool,
 }
 
 /// The quorum membership according to one member's metadata image. Of two views, the one with the greater (`epoch`,
@@ -83,7 +86,7 @@ impl QuorumView {
         let address = |voter: &QuorumMember| Some((voter.host.clone(), voter.port.try_into().ok()?));
         let min_log_end = |member: &QuorumMember| {
             // A broker is unfenced after its registration only if it has applied that registration.
-            let broker = image.broker(member.node_id());
+            let broker = image.node(member.node_id());
             let unfenced = broker.filter(|broker| !broker.fenced && broker.state_change_offset > broker.epoch);
             // Both a broker epoch and a member ID are derived from the offset of an entry.
             let log_end = unfenced.map_or(0, |broker| broker.epoch + 1).max(member.member_id as i64);
@@ -106,10 +109,10 @@ impl DiscoveryInfo {
         encode(self)
     }
 
-    /// Returns the sort key that selects the bootstrapping node. The lowest node ID comes first, and nodes without an
-    /// ID come last.
-    fn rank(&self) -> (bool, BrokerId, Uuid) {
-        (self.node_id == -1, self.node_id, self.directory_id)
+    /// Returns the sort key that selects the bootstrapping node. The lowest node ID comes first, followed by the nodes
+    /// without an ID and then by the nodes without the controller role.
+    fn rank(&self) -> (bool, bool, BrokerId, Uuid) {
+        (self.is_broker_only, self.node_id == -1, self.node_id, self.directory_id)
     }
 
     /// Deserializes the output of [`DiscoveryInfo::encode`]. Returns `None` if `bytes` is malformed.
@@ -266,6 +269,19 @@ pub fn detect_cluster_mismatch(
 /// `responses` has each peer's address and its discovery response, or `None` if the peer did not respond. A response
 /// from this node itself is ignored. `had_quorum` is `true` if the node was a quorum member in the past.
 pub fn decide(own: &DiscoveryInfo, had_quorum: bool, responses: &[(String, Option<DiscoveryInfo>)]) -> FormationAction {
+    match decide_for_any_role(own, had_quorum, responses) {
+        FormationAction::Bootstrap if own.is_broker_only => FormationAction::Wait(
+            "this node has process.roles=broker, and none of the configured nodes has the controller role".to_owned(),
+        ),
+        action => action,
+    }
+}
+
+fn decide_for_any_role(
+    own: &DiscoveryInfo,
+    had_quorum: bool,
+    responses: &[(String, Option<DiscoveryInfo>)],
+) -> FormationAction {
     if let Some(reason) = detect_copied_directory(own, responses) {
         return FormationAction::Refuse(reason);
     }
@@ -375,6 +391,7 @@ mod tests {
             is_copy: false,
             supported_level: 1,
             cluster_level: 0,
+            is_broker_only: false,
         }
     }
 
@@ -575,6 +592,15 @@ mod tests {
                 !mismatch_for(&responses, member_address).expect("a cluster mismatch is detected").affects_all_peers
             );
         }
+    }
+
+    #[test]
+    fn broker_only_node_never_bootstraps() {
+        let broker = |id| DiscoveryInfo { is_broker_only: true, ..node(id, None, &[1, 2]) };
+        let controller = node(2, None, &[1, 2]);
+        assert!(matches!(action_for(broker(1), &[Some(broker(2))]), FormationAction::Wait(_)));
+        assert!(matches!(action_for(broker(1), &[Some(controller.clone())]), FormationAction::Wait(_)));
+        assert_eq!(action_for(controller, &[Some(broker(1))]), FormationAction::Bootstrap);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! standalone unless their settings configure a quorum.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
@@ -47,6 +47,8 @@ pub struct Options<'a> {
     pub seed: u64,
     /// Settings for all brokers, which extend or override the simulator's defaults.
     pub settings: &'a [(&'a str, &'a str)],
+    /// Settings for single nodes, by index, which override `settings`.
+    pub node_settings: &'a [(usize, &'a [(&'a str, &'a str)])],
     /// The brokers that start with the previous version; see [`Cluster::set_old`].
     pub old_nodes: &'a [usize],
     /// The highest feature level that the previous version supports.
@@ -68,6 +70,7 @@ impl Options<'_> {
             name: name.into(),
             seed: 1,
             settings: &[],
+            node_settings: &[],
             old_nodes: &[],
             old_level: LATEST_LEVEL - 1,
             max_latency,
@@ -106,6 +109,7 @@ pub struct Cluster {
     executor: Executor,
     network: Arc<Network>,
     settings: Vec<(String, String)>,
+    node_settings: BTreeMap<usize, Vec<(String, String)>>,
     make_env: Rc<EnvFactory>,
     nodes: Vec<Node>,
     /// See [`Options::old_level`].
@@ -147,6 +151,7 @@ impl Cluster {
             executor,
             network,
             settings,
+            node_settings: options.node_settings.iter().map(|(node, own)| (*node, settings::owned(own))).collect(),
             make_env,
             nodes,
             old_level: options.old_level,
@@ -169,6 +174,11 @@ impl Cluster {
         } else {
             old_nodes.remove(&node_id(node))
         };
+    }
+
+    /// Replaces a node's [own settings](Options::node_settings) for its next starts.
+    pub fn set_node_settings(&mut self, node: usize, settings: &[(&str, &str)]) {
+        self.node_settings.insert(node, settings::owned(settings));
     }
 
     /// Returns whether the broker runs or starts as the previous version.
@@ -304,7 +314,9 @@ impl Cluster {
     /// Starts a broker that is not running, without changing its links.
     pub fn boot(&mut self, node: usize) {
         self.network.power_on(node);
-        let settings = [&self.settings[..], &[("node.id".to_owned(), (node + 1).to_string())]].concat();
+        let own = self.node_settings.get(&node).map_or(&[][..], Vec::as_slice);
+        let shared = self.settings.iter().filter(|(key, _)| own.iter().all(|(other, _)| other != key));
+        let settings = shared.chain(own).cloned().chain([("node.id".to_owned(), (node + 1).to_string())]).collect();
         let level = self.checker.lock().old_nodes.get(&node_id(node)).copied();
         let node = &self.nodes[node];
         let env = (self.make_env)(&node.machine, &node.disk.lock());

@@ -70,7 +70,12 @@ impl Brokers {
     ///
     /// Panics if the broker is not listening within 30 simulated seconds.
     pub async fn connect(&self, node: usize) -> Connection {
-        connect_with_retry(node, PORT, |address| Connection::connect(&SimNet, address, SCRIPT)).await
+        self.connect_to_port(node, PORT).await
+    }
+
+    /// Connects like [`Brokers::connect`], but to the listener on `port`.
+    pub async fn connect_to_port(&self, node: usize, port: u16) -> Connection {
+        connect_with_retry(node, port, |address| Connection::connect(&SimNet, address, SCRIPT)).await
     }
 
     /// Opens a raw stream to any port of a broker, for scripts that send HTTP or malformed requests.

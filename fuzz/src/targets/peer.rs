@@ -80,6 +80,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         is_copy: false,
         supported_level: 1,
         cluster_level: 0,
+        is_broker_only: false,
     };
     let other_seeds =
         [b"\x01\0\0\0\x07\0\0\0\x07yes\0\0\0\x04\0\0\0\x08".to_vec(), [b"\x02", &info.encode()[..]].concat(), vec![3]];

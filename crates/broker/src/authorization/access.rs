@@ -111,7 +111,7 @@ impl Access {
         let listener = &self.config.inter_broker.brokers;
         let has_other_brokers = self.image.brokers().nth(1).is_some();
         has_other_brokers
-            && uses_node_login(&self.config, listener, &self.origin)
+            && uses_node_login(listener, &self.origin)
             && is_node(&self.config, &self.image, listener, &self.origin)
     }
 

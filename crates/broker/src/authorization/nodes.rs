@@ -10,17 +10,17 @@ use crate::origin::Origin;
 /// Returns whether the connection `origin` may send the inter-node requests that nodes send to `listener`. Decision
 /// 0038 explains the rules.
 pub(crate) fn is_node(config: &BrokerConfig, image: &Image, listener: &NodeListener, origin: &Origin) -> bool {
-    if origin.is_delegated {
+    if origin.is_delegated || listener.index.is_none() {
         return false;
     }
     let Some(rules) = &config.authorizer else {
         // If neither listener uses authentication, a client can reach the inter-node listener anyway.
-        let is_open = !listener.authenticates
+        let is_open = !listener.config.authenticates()
             && config.listeners.get(origin.listener).is_some_and(|listener_config| !listener_config.authenticates());
-        return is_open || uses_node_login(config, listener, origin);
+        return is_open || uses_node_login(listener, origin);
     };
     if rules.super_users.contains(&origin.principal) {
-        return origin.listener == listener.index;
+        return Some(origin.listener) == listener.index;
     }
     // An ACL is not sufficient if access is denied by default, because a new node must connect before it has any ACLs.
     // If this node is a super user, so are the other nodes.
@@ -28,7 +28,7 @@ pub(crate) fn is_node(config: &BrokerConfig, image: &Image, listener: &NodeListe
         || origin.own_principal.as_ref().is_some_and(|own| rules.super_users.contains(own));
     let requester = Requester { principal: &origin.principal, host: &host(origin) };
     !are_nodes_super_users
-        && uses_node_login(config, listener, origin)
+        && uses_node_login(listener, origin)
         && image.acls().allows(rules, requester, Operation::ClusterAction, ResourceType::Cluster, CLUSTER_NAME)
 }
 
@@ -40,7 +40,7 @@ pub(crate) fn locked_out_principal(
     principal_on: &dyn Fn(usize) -> Option<Principal>,
 ) -> Option<Principal> {
     let (rules, InterBrokerConfig { brokers, controllers }) = (config.authorizer.as_ref()?, &config.inter_broker);
-    let mut principals = [controllers.index, brokers.index].into_iter().filter_map(principal_on);
+    let mut principals = [controllers.index, brokers.index].into_iter().flatten().filter_map(principal_on);
     principals.find(|principal| !acls.allows_on_cluster_from_some_host(rules, principal, Operation::ClusterAction))
 }
 
@@ -51,14 +51,14 @@ pub(super) fn host(origin: &Origin) -> String {
 
 /// Returns whether `origin` connected to the inter-node `listener` and, if that listener uses SASL, authenticated as
 /// the inter-node user.
-pub(super) fn uses_node_login(config: &BrokerConfig, listener: &NodeListener, origin: &Origin) -> bool {
+pub(super) fn uses_node_login(listener: &NodeListener, origin: &Origin) -> bool {
     let is_node_user = match &listener.login {
         Some(login) => origin.principal.name == login.user,
         // A standalone node does not need inter-node SASL credentials, so they may not be configured. In that case no
         // user of a SASL listener is accepted as a node.
-        None => config.listeners.get(listener.index).is_some_and(|listener_config| listener_config.sasl.is_none()),
+        None => listener.config.sasl.is_none(),
     };
-    origin.listener == listener.index && is_node_user
+    Some(origin.listener) == listener.index && is_node_user
 }
 
 #[cfg(test)]

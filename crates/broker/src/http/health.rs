@@ -30,7 +30,7 @@ fn catching_up_reason(broker: &MonitoredBroker) -> Option<String> {
         return None;
     }
     let (image, node_id) = (broker.controller.image(), broker.settings.node_id());
-    if image.broker(node_id).is_none_or(|registered| registered.fenced) {
+    if image.node(node_id).is_none_or(|registered| registered.fenced) {
         return Some("catching up: waiting for the controller to unfence this node".to_owned());
     }
     if image.quorum().any(|member| member.node_id() == node_id && image.should_promote(member)) {
@@ -55,7 +55,7 @@ pub(super) async fn stop_safety(broker: &MonitoredBroker) -> (StatusCode, String
     }
     let (image, node_id) = (broker.controller.image(), broker.settings.node_id());
     let voters = image.quorum().filter(|member| member.role == QuorumMember::VOTER).map(QuorumMember::node_id);
-    let voters: Vec<_> = voters.map(|id| (id, image.broker(id).is_some_and(|voter| !voter.fenced))).collect();
+    let voters: Vec<_> = voters.map(|id| (id, image.node(id).is_some_and(|voter| !voter.fenced))).collect();
     let mut body = String::new();
     // Writing to a `String` cannot fail.
     if !keeps_majority(&voters, node_id) {

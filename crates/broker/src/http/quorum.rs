@@ -110,7 +110,7 @@ fn write_controller_metrics(text: &mut Exposition, log: &dyn MetadataLog, image:
 }
 
 fn write_member_metrics(text: &mut Exposition, log: &dyn MetadataLog, image: &Image, node_id: BrokerId) {
-    let is_offline = |member: &&QuorumMember| image.broker(BrokerId(member.node_id)).is_none_or(|broker| broker.fenced);
+    let is_offline = |member: &&QuorumMember| image.node(BrokerId(member.node_id)).is_none_or(|broker| broker.fenced);
     text.family(
         "chronik_quorum_missing_voters",
         MetricType::Gauge,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use chronik_config::HostPort;
 use chronik_env::Env;
 use chronik_metadata::Image;
+use chronik_metadata::image::Broker;
 use chronik_protocol::types::BrokerId;
 
 use crate::origin::Origin;
@@ -49,7 +50,8 @@ impl AdvertisedEndpoints {
         broker.rack.as_deref().filter(|_| is_reachable)
     }
 
-    /// Returns all registered brokers that have an endpoint on the client's listener, including fenced ones.
+    /// Returns all registered brokers that have an endpoint on the client's listener, including fenced ones. On a
+    /// controller listener, it returns the nodes with the controller role instead (KIP-919).
     ///
     /// This broker is reported at its advertised address or, if it has none, at its bound address. If the bound address
     /// is a wildcard, the local address of the client's connection is used.
@@ -63,7 +65,11 @@ impl AdvertisedEndpoints {
             }
             None => HostPort { host: listener.address.host.clone(), port: origin.local.port() },
         };
-        let nodes = image.brokers().filter_map(|b| {
+        let is_listed = |node: &&Broker| match listener.controller {
+            true => !image.quorum().any(|member| member.node_id() == node.id && member.is_broker_only),
+            false => !node.is_controller_only,
+        };
+        let nodes = image.nodes().filter(is_listed).filter_map(|b| {
             let to_endpoint =
                 |host, port| NodeEndpoint { id: b.id, host, port, rack: b.rack.clone(), is_fenced: b.fenced };
             if b.id == config.node_id {

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_config::HostPort;
+use chronik_config::{HostPort, Roles};
 use chronik_metadata::Image;
 use chronik_metadata::error::JoinQuorumError;
+use chronik_metadata::feature_level::Feature;
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::{JoinQuorum, JoinedQuorum};
 use chronik_protocol::Uuid;
@@ -23,10 +24,12 @@ use crate::peers::Peers;
 
 /// How often this node asks its peers for their identity and cluster state while it waits to join or form a cluster.
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(50);
-/// Delay before the first warning that this node is still waiting for other nodes.
-const FIRST_WARNING_DELAY: Duration = Duration::from_secs(1);
-/// Interval between repeated warnings that this node is still waiting for other nodes.
-const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+/// Delay before the first log message that this node is still waiting for other nodes.
+const FIRST_REPORT_DELAY: Duration = Duration::from_secs(1);
+/// Interval between repeated log messages that this node is still waiting for other nodes.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// The time after which those messages become warnings. The nodes of a healthy cluster do not start simultaneously.
+const WARNING_DELAY: Duration = Duration::from_secs(30);
 
 /// The identity and local state that this node presents to the metadata quorum.
 pub(crate) struct JoiningNode {
@@ -40,7 +43,8 @@ pub(crate) struct JoiningNode {
     pub(crate) session_timeout: Duration,
     /// Configured ID of the cluster that this node must join. `None` accepts any cluster.
     pub(crate) cluster_id: Option<String>,
-    /// Address at which other nodes reach this node.
+    pub(crate) roles: Roles,
+    /// Address at which other nodes reach this node. The port is 0 if this node has no listener for them.
     pub(crate) address: HostPort,
     /// Addresses of the nodes to contact, from `--join` or the quorum settings.
     pub(crate) seeds: Vec<HostPort>,
@@ -71,7 +75,22 @@ impl JoiningNode {
         let HostPort { host, port } = self.address.clone();
         let (node_id, directory_id) = (self.node_id, self.directory_id);
         let is_empty = !self.has_served && !self.has_records;
-        JoinQuorum { node_id, directory_id, host, port, has_log, is_empty, supported_level: self.supported_level }
+        let (supported_level, is_broker_only) = (self.supported_level, self.roles == Roles::BrokerOnly);
+        JoinQuorum { node_id, directory_id, host, port, has_log, is_empty, supported_level, is_broker_only }
+    }
+
+    /// Checks that a cluster with this feature level can have a node with this node's roles and listeners. A level of 0
+    /// is unknown.
+    fn check_roles(&self, level: u32) -> Result<(), StartError> {
+        let needs_feature = self.roles == Roles::ControllerOnly || self.address.port == 0;
+        let needed = Feature::NodeRoles.level();
+        if needs_feature && (1..needed).contains(&level) {
+            return Err(StartError::Cluster(format!(
+                "this node's process.roles needs feature level {needed}, but the cluster has level {level}; finish \
+                 the upgrade of all nodes before you separate brokers and controllers"
+            )));
+        }
+        Ok(())
     }
 
     /// Builds the information that this node reports to other nodes while they look for a cluster to join or form.
@@ -89,6 +108,7 @@ impl JoiningNode {
             is_copy: false,
             supported_level: self.supported_level,
             cluster_level: 0,
+            is_broker_only: self.roles == Roles::BrokerOnly,
         }
     }
 
@@ -124,21 +144,23 @@ impl JoiningNode {
         image.quorum().find(|member| member.directory_id.uuid() == self.directory_id)
     }
 
-    /// Returns the `JoinQuorum` request to send if this member should be promoted to voter or its address has changed,
-    /// otherwise `None`.
+    /// Returns the `JoinQuorum` request to send if this member should be promoted to voter or its address or roles have
+    /// changed, otherwise `None`.
     pub(crate) fn membership_update(&self, image: &Image) -> Option<JoinQuorum> {
         let own_member = self.member(image)?;
         let address_changed =
             (own_member.host.as_str(), own_member.port) != (&*self.address.host, self.address.port.into());
-        (address_changed || image.should_promote(own_member)).then(|| self.join_request(true))
+        let is_broker_only = self.roles == Roles::BrokerOnly && image.supports(Feature::NodeRoles);
+        (address_changed || is_broker_only != own_member.is_broker_only || image.should_promote(own_member))
+            .then(|| self.join_request(true))
     }
 }
 
-/// Returns the addresses of all quorum members, as recorded in the metadata image.
+/// Returns the addresses of all quorum members that have one, as recorded in the metadata image.
 pub(super) fn member_addresses(image: &Image) -> Vec<HostPort> {
     let address =
         |member: &QuorumMember| Some(HostPort { host: member.host.clone(), port: member.port.try_into().ok()? });
-    image.quorum().filter_map(address).collect()
+    image.quorum().filter(|member| member.port != 0).filter_map(address).collect()
 }
 
 /// This node's membership in the metadata quorum.
@@ -160,6 +182,14 @@ pub(crate) async fn resolve_membership(
     peers: &Arc<Peers>,
 ) -> Result<Membership, StartError> {
     if let Some(member) = node.member(opened.image()).filter(|_| !opened.is_joining()) {
+        node.check_roles(opened.image().feature_level())?;
+        if member.role == QuorumMember::VOTER && node.address.port == 0 {
+            return Err(StartError::Cluster(
+                "this node is a voter of the metadata quorum, so it needs its controller listener. Start it with that \
+                 listener, and remove the listener after `chronik node list` shows the node as an observer"
+                    .to_owned(),
+            ));
+        }
         return resume_membership(node, member.member_id, opened, peers).await;
     }
     // If the local metadata says that this node was removed from the cluster, startup fails, but only if the node has
@@ -193,6 +223,7 @@ fn bootstrap_cluster(
 ) -> Result<Membership, StartError> {
     node.initial_level =
         discovered.iter().map(|other| other.supported_level.max(1)).fold(node.supported_level, u32::min);
+    node.check_roles(node.initial_level)?;
     if node.node_id == BrokerId::NONE {
         let is_taken = |id: &BrokerId| discovered.iter().any(|other| other.node_id == *id);
         node.node_id = (1..).map(BrokerId).find(|id| !is_taken(id)).unwrap_or(BrokerId(1));
@@ -263,10 +294,11 @@ async fn discover_and_join(
     // Other starting nodes ask this node for its identity and cluster state, and get no response until `own_info` is
     // set. It is set before contacting them, so that two starting nodes do not wait for each other.
     peers.set_discovery_info(own_info.clone());
-    let mut warn_at = Instant::now() + FIRST_WARNING_DELAY;
+    let started_at = Instant::now();
+    let mut report_at = started_at + FIRST_REPORT_DELAY;
     // A node ID conflict may be caused by this node's own broker session from before its restart. By this deadline,
     // that session has expired.
-    let new_deadline = || Instant::now() + node.session_timeout + WARNING_INTERVAL;
+    let new_deadline = || Instant::now() + node.session_timeout + REPORT_INTERVAL;
     let mut duplicate_id_deadline = None;
     loop {
         // The configured addresses to join (`seeds`) may include this node's own address.
@@ -303,6 +335,7 @@ async fn discover_and_join(
                          {configured_id}; correct the configured cluster ID or the addresses to join"
                     )));
                 }
+                node.check_roles(responders().map(|response| response.cluster_level).max().unwrap_or(0))?;
                 let discovered = responses.into_iter().filter_map(|(_, response)| response);
                 let controllers =
                     discovered.filter_map(|response| response.controller).map(|(host, port)| HostPort { host, port });
@@ -326,9 +359,12 @@ async fn discover_and_join(
                 }
             }
         };
-        if Instant::now() >= warn_at {
-            warn_at = Instant::now() + WARNING_INTERVAL;
-            warn!("waiting to join or form a cluster: {reason}");
+        if Instant::now() >= report_at {
+            report_at = Instant::now() + REPORT_INTERVAL;
+            match started_at.elapsed() < WARNING_DELAY {
+                true => info!("waiting to join or form a cluster: {reason}"),
+                false => warn!("waiting to join or form a cluster: {reason}"),
+            }
         }
         sleep(DISCOVERY_INTERVAL).await;
     }

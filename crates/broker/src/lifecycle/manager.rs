@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use chronik_config::Roles;
 use chronik_env::Env;
 use chronik_env::task::{Pool, blocking_on};
 use chronik_metadata::Image;
@@ -59,7 +60,7 @@ impl BrokerLifecycle {
     pub(crate) async fn wait_for_disk_failure(&self) {
         let has_failed = self.dir.subscribe().wait_for(|health| health.has_failed).await.is_ok();
         let image = self.controller.image();
-        let nodes = image.brokers().count().max(image.quorum().count()).max(self.node.expected_nodes);
+        let nodes = image.nodes().count().max(image.quorum().count()).max(self.node.expected_nodes);
         if !has_failed || nodes <= 1 {
             std::future::pending().await
         }
@@ -105,7 +106,8 @@ impl BrokerLifecycle {
             let _ = timeout(HEARTBEAT_RETRY_INTERVAL, self.reconciler.wait_until_caught_up()).await;
             let delay = self.run_heartbeat_round().await;
             let is_fenced_for_disk = self.state.get().session == Session::FencedForDisk;
-            if is_fenced_for_disk || self.controller.image().is_drained(self.node.node_id) {
+            let is_broker_only = self.node.roles == Roles::BrokerOnly;
+            if is_fenced_for_disk || is_broker_only || self.controller.image().is_drained(self.node.node_id) {
                 self.transfer_leadership().await;
             }
             sleep(HEARTBEAT_RETRY_INTERVAL.min(delay)).await;
@@ -209,7 +211,7 @@ impl BrokerLifecycle {
     pub(crate) async fn wait_for_cluster_formation(&self) {
         let mut images = self.controller.subscribe();
         let is_formed = |image: &Arc<Image>| {
-            let serving = image.brokers().filter(|broker| !broker.fenced).count();
+            let serving = image.nodes().filter(|broker| !broker.fenced).count();
             image.quorum().count().min(serving) >= self.node.expected_nodes && !image.needs_voter_when_all_up()
         };
         if timeout(CLUSTER_FORMATION_TIMEOUT, images.wait_for(is_formed)).await.is_err() {
@@ -271,7 +273,7 @@ impl BrokerLifecycle {
             now_ms: self.env.clock.monotonic_ms(),
             is_fenced: response.as_ref().map_or(true, |response| response.is_fenced),
             is_fenced_for_disk: response.as_ref().is_ok_and(|response| response.is_fenced_for_disk),
-            is_fenced_locally: self.controller.image().broker(self.node.node_id).is_none_or(|broker| broker.fenced),
+            is_fenced_locally: self.controller.image().node(self.node.node_id).is_none_or(|broker| broker.fenced),
         });
         if let (Ok(HeartbeatResponse { majority_fingerprint: Some(majority), .. }), Some(local)) =
             (&response, heartbeat.fingerprint)
@@ -308,16 +310,16 @@ impl BrokerLifecycle {
     }
 
     /// Transfers leadership of the metadata log to another voter if this node is the leader. Unless this node is
-    /// shutting down, the target must not be fenced or marked with `broker.drain=true`.
+    /// shutting down, the target must be unfenced and eligible to vote.
     async fn transfer_leadership(&self) {
         let log = self.controller.log();
         let image = log.image();
         let mut leader = log.subscribe_leader();
         let is_stopping = self.is_shutting_down();
-        let is_suitable =
-            |id| is_stopping || image.broker(id).is_some_and(|broker| !broker.fenced && !broker.is_drained);
-        let voters =
-            image.quorum().filter(|member| member.role == QuorumMember::VOTER && is_suitable(BrokerId(member.node_id)));
+        let is_suitable = |member: &QuorumMember| {
+            is_stopping || image.may_vote(member) && image.node(member.node_id()).is_some_and(|node| !node.fenced)
+        };
+        let voters = image.quorum().filter(|member| member.role == QuorumMember::VOTER && is_suitable(member));
         for voter in voters.filter(|member| BrokerId(member.node_id) != self.node.node_id) {
             if log.leader().is_active_leader && log.transfer(BrokerId(voter.node_id)).await.is_ok() {
                 // A leadership transfer to an offline voter never completes, so the next voter is tried after the

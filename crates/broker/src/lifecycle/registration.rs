@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use chronik_config::{BrokerConfig, HostPort, Listener};
+use chronik_config::{BrokerConfig, HostPort, Listener, Roles};
 use chronik_env::Env;
 use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::record::Endpoint;
@@ -37,8 +37,12 @@ pub(crate) struct Registration(RegisterBroker);
 impl Registration {
     /// Builds the registration. `bound` contains the bound addresses, in the order of the configured listeners.
     pub(crate) fn new(env: &Env, config: &BrokerConfig, directory_id: Uuid, bound: &[SocketAddr]) -> Self {
-        let endpoints = config.listeners.iter().zip(bound).map(|(listener, address)| {
-            let HostPort { host, port } = listener_address(env, listener, *address);
+        let endpoints = config.listeners.iter().zip(bound).enumerate().map(|(index, (listener, address))| {
+            let HostPort { host, port } =
+                match listener.controller && config.inter_broker.controllers.index == Some(index) {
+                    true => quorum_address(env, config, bound),
+                    false => listener_address(env, listener, *address),
+                };
             let security_protocol = listener.security_protocol as i32;
             Endpoint { listener: listener.name.clone(), host, port: port.into(), security_protocol }
         });
@@ -51,6 +55,7 @@ impl Registration {
             rack: config.rack.clone(),
             previous_epoch: None,
             supported_level: config.supported_feature_level.unwrap_or(LATEST_LEVEL),
+            is_controller_only: config.roles == Roles::ControllerOnly,
         })
     }
 
@@ -70,7 +75,7 @@ impl Registration {
         let request = RegisterBroker { broker_id: node_id, ..self.0.clone() };
         let (deadline, mut warn_at) = (Instant::now() + max_wait, Instant::now() + WARNING_INTERVAL);
         loop {
-            let replaces = controller.image().broker(node_id).map_or(-1, |broker| broker.epoch);
+            let replaces = controller.image().node(node_id).map_or(-1, |broker| broker.epoch);
             let request = RegisterBroker { previous_epoch: Some(replaces), ..request.clone() };
             let (reason, is_final) = match controller.register_broker(request).await {
                 Ok(Ok(RegisteredBroker { broker_epoch })) => {
@@ -97,13 +102,13 @@ impl Registration {
 }
 
 /// Returns the address at which other quorum members reach this node: its own address from the quorum settings if there
-/// is one, otherwise the address of the controller listener.
+/// is one, otherwise the address of the controller listener. The port is 0 if this node has no such listener.
 pub(crate) fn quorum_address(env: &Env, config: &BrokerConfig, bound: &[SocketAddr]) -> HostPort {
-    if let Some(configured) = &config.quorum.own_address {
-        return configured.clone();
+    match (config.inter_broker.controllers.index, &config.quorum.own_address) {
+        (None, _) => HostPort { host: String::new(), port: 0 },
+        (Some(_), Some(configured)) => configured.clone(),
+        (Some(index), None) => listener_address(env, &config.listeners[index], bound[index]),
     }
-    let index = config.inter_broker.controllers.index;
-    listener_address(env, &config.listeners[index], bound[index])
 }
 
 /// Returns a listener's advertised address or, if it has none, its bound address. A wildcard is replaced by this

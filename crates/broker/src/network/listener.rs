@@ -56,14 +56,21 @@ pub(crate) async fn bind_all(env: &Env, config: &BrokerConfig) -> Result<Vec<Bou
     Ok(bound)
 }
 
-/// Binds the HTTP listener. Returns `None` if it is disabled.
+/// Binds the HTTP listener to the first free port of its range. Returns `None` if it is disabled.
 pub(crate) async fn bind_http(
     env: &Env,
     config: &BrokerConfig,
 ) -> Result<Option<(SocketAddr, Box<dyn net::Listener>)>, StartError> {
-    match &config.http_listener {
-        Some(address) => bind(env, "http.listener", address, ListenOptions::default()).await.map(Some),
-        None => Ok(None),
+    let Some(mut address) = config.http_listener.clone() else { return Ok(None) };
+    loop {
+        match bind(env, "http.listener", &address, ListenOptions::default()).await {
+            Err(StartError::Bind { source, .. })
+                if source.kind() == std::io::ErrorKind::AddrInUse && address.port < config.http_last_port =>
+            {
+                address.port += 1;
+            }
+            result => return result.map(Some),
+        }
     }
 }
 
@@ -203,7 +210,7 @@ fn admit(
     let pool = pools[origin.connection_id as usize % pools.len()].clone();
     // Listeners that only nodes use bypass the thread for clients' handshakes.
     let thread = if attempt.is_unauthenticated && !attempt.is_inter_node { Thread::Handshake } else { Thread::Worker };
-    if ![config.inter_broker.controllers.index, config.inter_broker.brokers.index].contains(&listener) {
+    if ![config.inter_broker.controllers.index, config.inter_broker.brokers.index].contains(&Some(listener)) {
         return serve_on(thread, network.clone(), incoming, origin, pool, guard);
     }
     let (shared, detector) = (network.clone(), detector.clone());

@@ -49,7 +49,7 @@ impl Dialer {
         resolver: &Arc<Resolver>,
         node_listener: &NodeListener,
     ) -> Result<Arc<Self>, StartError> {
-        let listener = &config.listeners[node_listener.index];
+        let listener = &node_listener.config;
         let tls = connector(env, listener);
         let tls = tls.map_err(|source| StartError::Tls { listener: listener.name.clone(), source })?;
         let dialer = Dialer {
@@ -98,14 +98,14 @@ impl Dialer {
         }
     }
 
-    /// Reloads the keystore and truststore from `config`. New connections present the new certificate, and connections
+    /// Reloads the keystore and truststore of `listener`. New connections present the new certificate, and connections
     /// to nodes that are no longer trusted are closed.
     ///
     /// # Errors
     ///
     /// Fails if the stores cannot be loaded. The previous certificate stays in use.
-    pub(super) fn reload_tls(&self, config: &BrokerConfig) -> Result<(), TlsError> {
-        let tls = connector(&self.env, &config.listeners[self.listener.index])?;
+    pub(super) fn reload_tls(&self, listener: &NodeListener) -> Result<(), TlsError> {
+        let tls = connector(&self.env, &listener.config)?;
         if let Some((current, renewed)) = self.tls.as_ref().zip(tls) {
             current.store(Arc::new(renewed));
         }

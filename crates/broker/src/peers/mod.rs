@@ -132,9 +132,7 @@ impl Peers {
         let controller_dialer = Dialer::new(env, config, &resolver, controllers)?;
         let broker_dialer = match brokers.index == controllers.index {
             true => (controller_dialer.clone(), None),
-            false => {
-                (Dialer::new(env, config, &resolver, brokers)?, Some(config.listeners[brokers.index].name.clone()))
-            }
+            false => (Dialer::new(env, config, &resolver, brokers)?, Some(brokers.config.name.clone())),
         };
         let (log, controller) = (ArcSwapOption::empty(), ArcSwapOption::empty());
         Ok(Arc::new_cyclic(|weak_self| Peers {
@@ -152,7 +150,7 @@ impl Peers {
             links: Mutex::default(),
             latest_connections: Mutex::default(),
             reported_addresses: Mutex::default(),
-            polling: Polling::default(),
+            polling: Polling::new(controllers.index.is_none()),
         }))
     }
 
@@ -162,8 +160,8 @@ impl Peers {
     ///
     /// Fails if a keystore or truststore cannot be loaded. The previous certificate stays in use.
     pub(crate) fn renew_certificates(&self, config: &BrokerConfig) -> Result<(), TlsError> {
-        self.controller_dialer.reload_tls(config)?;
-        self.broker_dialer.0.reload_tls(config)
+        self.controller_dialer.reload_tls(&config.inter_broker.controllers)?;
+        self.broker_dialer.0.reload_tls(&config.inter_broker.brokers)
     }
 
     /// Opens a Kafka protocol connection to a broker's inter-broker listener.
@@ -182,7 +180,7 @@ impl Peers {
     pub(crate) fn principal_on(&self, config: &BrokerConfig, listener: usize) -> Option<Principal> {
         let InterBrokerConfig { brokers, controllers } = &config.inter_broker;
         let dialers = [(controllers, &self.controller_dialer), (brokers, &self.broker_dialer.0)];
-        let (_, dialer) = dialers.into_iter().find(|(node_listener, _)| node_listener.index == listener)?;
+        let (_, dialer) = dialers.into_iter().find(|(node_listener, _)| node_listener.index == Some(listener))?;
         dialer.principal(&config.listeners[listener]).ok()
     }
 
@@ -240,7 +238,9 @@ impl Peers {
         while images.wait_for(|image| image.quorum().nth(1).is_some()).await.is_ok() && log.is_running() {
             let image = log.image();
             for member in image.quorum() {
-                self.resolver.prefetch(&self.address(member).host);
+                if member.port != 0 {
+                    self.resolver.prefetch(&self.address(member).host);
+                }
                 let listener = self.broker_dialer.1.as_ref();
                 if let Some(address) =
                     listener.and_then(|listener| endpoint(&image, BrokerId(member.node_id), listener))
@@ -443,16 +443,19 @@ impl Peers {
         let class = if kind == PeerRequestType::Chunk { TrafficClass::Snapshots } else { TrafficClass::Raft };
         let connected_to = self.links.lock().get(&to.address).and_then(|links| *links.status.connected_to.lock());
         let needs_mailbox = to.may_poll && connected_to != Some(to.directory_id);
-        let Some(mailbox) = needs_mailbox.then(|| self.polling.mailbox(to.directory_id)).flatten() else {
+        let mailbox = needs_mailbox.then(|| self.polling.mailbox(to.directory_id)).flatten();
+        let has_listener = to.address.port != 0;
+        if has_listener && mailbox.is_none() {
             return self.send_request(to.address.clone(), class, kind, body);
-        };
-        if class == TrafficClass::Raft {
+        }
+        if has_listener && class == TrafficClass::Raft {
             // This copy makes the link try to connect. Raft tolerates duplicate messages.
             drop(self.send_request(to.address.clone(), class, kind, body.clone()));
         }
         let (reply, response) = oneshot::channel();
-        // If the mailbox is full, dropping the request closes its response channel.
-        let _ = mailbox.try_send(QueuedRequest { cluster_id: String::new(), kind, body, reply });
+        // If the mailbox is missing or full, dropping the request closes its response channel.
+        let request = QueuedRequest { cluster_id: String::new(), kind, body, reply };
+        let _ = mailbox.map(|mailbox| mailbox.try_send(request).is_ok());
         response
     }
 

@@ -1,7 +1,8 @@
 //! Delivers Raft messages to a member that the sender cannot connect to (decision 0039).
 //!
 //! A member that receives nothing from a leader sends Poll requests to the voters. A voter that has no connection to
-//! that member puts its messages into a mailbox, and returns them in the responses.
+//! that member puts its messages into a mailbox, and returns them in the responses. A broker without a controller
+//! listener always polls (decision 0056).
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -42,6 +43,8 @@ const WARNING_DELAY: Duration = Duration::from_secs(3);
 /// The state of both sides of polling.
 #[derive(Default)]
 pub(super) struct Polling {
+    /// Whether this node has no listener for Raft messages, so that polling is normal and never ends.
+    is_permanent: bool,
     /// The mailboxes of the nodes that poll this node, by directory ID.
     mailboxes: Mutex<BTreeMap<Uuid, Mailbox>>,
     /// Whether another node has sent a Raft message over its own connection since the last check.
@@ -60,6 +63,10 @@ struct Mailbox {
 }
 
 impl Polling {
+    pub(super) fn new(is_permanent: bool) -> Self {
+        Polling { is_permanent, ..Polling::default() }
+    }
+
     /// Returns the mailbox of the node with the given directory ID, or `None` if that node is not polling.
     pub(super) fn mailbox(&self, directory_id: Uuid) -> Option<mpsc::Sender<QueuedRequest>> {
         self.live_mailboxes().get(&directory_id).map(|mailbox| mailbox.sender.clone())
@@ -110,14 +117,14 @@ impl Peers {
             let has_contact =
                 self.polling.was_contacted.swap(false, Ordering::Relaxed) && log.leader().controller.is_some();
             silent_checks = if has_contact { 0 } else { silent_checks.saturating_add(1) };
-            if silent_checks < CHECKS_UNTIL_POLLING {
+            if silent_checks < CHECKS_UNTIL_POLLING && !self.polling.is_permanent {
                 continue;
             }
             let image = log.image();
             let voters = image.quorum().filter(|member| member.role == QuorumMember::VOTER);
             let reported = self.reported_addresses.lock().newest_voters(&self.cluster_id());
             for address in voters.map(|voter| self.address(voter)).chain(reported).chain(self.seeds.iter().cloned()) {
-                if self.polling.addresses.lock().insert(address.clone()) {
+                if address.port != 0 && self.polling.addresses.lock().insert(address.clone()) {
                     self.env.tasks.spawn_control(Box::pin(self.clone().poll_address(address, log.clone())));
                 }
             }
@@ -139,14 +146,15 @@ impl Peers {
         self.polling.addresses.lock().remove(&address);
     }
 
-    /// Polls the node at `address` for as long as it has messages for this node.
+    /// Polls the node at `address` for as long as it has messages for this node, or until it fails if polling is
+    /// permanent.
     async fn poll_until_empty(&self, address: &HostPort, own: &DiscoveryInfo, log: &LocalLog) {
         let body = Bytes::copy_from_slice(own.directory_id.as_bytes());
-        let mut warn_at = Some(Instant::now() + WARNING_DELAY);
+        let mut warn_at = (!self.polling.is_permanent).then(|| Instant::now() + WARNING_DELAY);
         let poll = || self.send_request(address.clone(), TrafficClass::Polls, PeerRequestType::Poll, body.clone());
         while log.is_running()
             && let Ok(Ok(mut response)) = poll().await
-            && !response.is_empty()
+            && (!response.is_empty() || self.polling.is_permanent)
         {
             while let Some((kind, message)) = peer::take_polled(&mut response) {
                 if let Err(reason) = self.receive(kind, message) {

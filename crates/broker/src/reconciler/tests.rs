@@ -157,6 +157,7 @@ fn groups_move_as_brokers_register_and_unregister() {
                 rack: None,
                 previous_epoch: None,
                 supported_level: LATEST_LEVEL,
+                is_controller_only: false,
             };
             let registered = controller
                 .register_broker(request)

@@ -248,6 +248,7 @@ pub(super) async fn open(
         incarnation_id,
         session_timeout: Duration::from_millis(config.broker_session_timeout_ms),
         cluster_id: config.cluster_id.clone(),
+        roles: config.roles,
         address: quorum_address(env, config, addresses),
         rejoin_addresses: rejoin_addresses(config, dir, &seeds),
         seeds,

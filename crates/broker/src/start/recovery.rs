@@ -145,7 +145,7 @@ async fn build_report(
         image.quorum().cloned().partition(|member| member.directory_id.uuid() == directory_id);
     let own_member =
         own_member.into_iter().next().filter(|_| !other_members.is_empty()).ok_or(RecoverError::Standalone)?;
-    let member_addresses = other_members.iter().map(address_of);
+    let member_addresses = other_members.iter().filter(|member| member.port != 0).map(address_of);
     let mut addresses: Vec<_> = member_addresses.chain(config.quorum.peers.iter().cloned()).collect();
     addresses.sort();
     addresses.dedup();
@@ -251,6 +251,7 @@ mod tests {
             is_copy: false,
             supported_level: 1,
             cluster_level: 0,
+            is_broker_only: false,
         }
     }
 

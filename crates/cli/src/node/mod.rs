@@ -67,7 +67,8 @@ async fn list(client: &mut Client, output: Output) -> Result<(), CliError> {
         let node = nodes.iter().find(|node| node.id == id);
         let member = quorum.members.iter().find(|member| member.node_id == id);
         let state = match node {
-            None => None,
+            // The node is a dedicated controller, or it has not registered yet.
+            None => member.map(|member| if member.is_unfenced() { "up" } else { "fenced" }),
             Some(node) if node.is_fenced => Some("fenced"),
             Some(_) if is_drained(client, id).await => Some("drained"),
             Some(_) => Some("up"),

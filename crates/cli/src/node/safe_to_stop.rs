@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use chronik_client::{Client, ClientError, Resource, ResourceType};
+use chronik_client::{Client, ClientError, QuorumMember, Resource, ResourceType};
 use chronik_metadata::availability::{MAJORITY_LOST, StopEffect, keeps_majority};
 use chronik_metadata::image::MIN_INSYNC_REPLICAS;
 use chronik_protocol::types::BrokerId;
@@ -49,14 +49,18 @@ impl SafeToStop {
     /// Returns one failed row for each consequence of stopping the node.
     async fn check(&self, client: &mut Client) -> Result<Report, CliError> {
         let (quorum, nodes) = (super::quorum(client).await?, client.nodes().await?);
-        if nodes.iter().all(|node| node.id != self.id) {
+        if nodes.iter().all(|node| node.id != self.id) && quorum.members.iter().all(|member| member.node_id != self.id)
+        {
             let id = self.id;
             return Err(CliError::Failed(format!("node {id} does not exist; `chronik node list` shows all nodes")));
         }
         let mut report = Report::new(&["topic", "partition"]);
-        let is_running = |id| nodes.iter().any(|node| node.id == id && !node.is_fenced);
+        let is_running = |voter: &QuorumMember| match nodes.iter().find(|node| node.id == voter.node_id) {
+            Some(broker) => !broker.is_fenced,
+            None => voter.is_unfenced(),
+        };
         let voters = quorum.members.iter().filter(|member| member.is_voter);
-        let voters: Vec<_> = voters.map(|voter| (BrokerId(voter.node_id), is_running(voter.node_id))).collect();
+        let voters: Vec<_> = voters.map(|voter| (BrokerId(voter.node_id), is_running(voter))).collect();
         if quorum.members.len() > 1 && !keeps_majority(&voters, BrokerId(self.id)) {
             report.add_failure(vec![json!("__meta"), json!(0)], &format!("the cluster {MAJORITY_LOST}"));
         }

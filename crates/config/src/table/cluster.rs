@@ -144,8 +144,9 @@ pub(super) const KEYS: &[Key] = &[
     broker("num.replica.fetchers", Int, Some("1"), AtLeast(1), High, ClusterWide,
         "Number of fetcher threads that a follower uses for each leader broker."),
     broker("process.roles", List, Some("broker,controller"), SomeOf(&["broker", "controller"]), High, ReadOnly,
-        "The KRaft roles of this node. A Chronik node always acts as both broker and controller. Kafka has no \
-         default."),
+        "The roles of this node. A node with only the `controller` role hosts no partitions and needs only a \
+         controller listener. A node with only the `broker` role never becomes a voter of the metadata quorum. Kafka \
+         has no default.").is(Supported),
     broker("replica.alter.log.dirs.io.max.bytes.per.second", Long, Some("9223372036854775807"),
         AtLeast(0), Medium, ClusterWide,
         "Maximum rate, in bytes per second, for moving replicas between log directories."),

@@ -1,7 +1,7 @@
 //! Tests environment variables that are commonly used with Kafka container images. Unsecured configurations must start,
 //! and security settings that Chronik cannot enforce must be rejected.
 
-use chronik_config::{BrokerConfig, DynamicConfigError, Settings, from_env, validate_dynamic};
+use chronik_config::{BrokerConfig, DynamicConfigError, Roles, Settings, from_env, validate_dynamic};
 use chronik_security::sasl::Mechanism;
 
 /// Names and values of environment variables.
@@ -23,6 +23,46 @@ fn listeners(config: &BrokerConfig) -> Vec<String> {
     let advertised = |l: &chronik_config::Listener| l.advertised.as_ref().map_or("-".to_owned(), ToString::to_string);
     let clients = config.listeners.iter().filter(|listener| !listener.controller);
     clients.map(|l| format!("{} {} {}", l.name, l.address, advertised(l))).collect()
+}
+
+#[test]
+fn isolated_layout_resolves_to_controllers_and_brokers() {
+    let resolve = |own: Variables| {
+        let shared = [
+            ("KAFKA_NODE_ID", "1"),
+            ("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER"),
+            ("KAFKA_INTER_BROKER_LISTENER_NAME", "PLAINTEXT"),
+        ];
+        resolve_in_container(&[&shared, own].concat())
+    };
+    let (controller, broker) = (("KAFKA_PROCESS_ROLES", "controller"), ("KAFKA_PROCESS_ROLES", "broker"));
+    let (for_nodes, for_clients) =
+        (("KAFKA_LISTENERS", "CONTROLLER://:9093"), ("KAFKA_LISTENERS", "PLAINTEXT://:9092"));
+    let voters = |list| ("KAFKA_CONTROLLER_QUORUM_VOTERS", list);
+
+    let config = resolve(&[controller, for_nodes, voters("1@controller:9093")]).expect("valid");
+    assert_eq!((config.roles, config.inter_broker.controllers.index), (Roles::ControllerOnly, Some(0)));
+    let config = resolve(&[broker, for_clients, voters("2@controller:9093")]).expect("valid");
+    assert_eq!((config.roles, config.inter_broker.controllers.index), (Roles::BrokerOnly, None));
+    for (variables, expected) in [
+        (&[controller, for_clients][..], "must have no other listener"),
+        (&[broker, for_clients], "lists the controllers"),
+        (&[for_nodes], "or set process.roles=controller"),
+    ] {
+        let error = resolve(variables).expect_err("invalid");
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn http_listener_is_an_address_or_a_port_range() {
+    let resolve = |value| {
+        let config = resolve_in_container(&[("KAFKA_HTTP_LISTENER", value)]).ok()?;
+        Some((config.http_listener?.to_string(), config.http_last_port))
+    };
+    assert_eq!(resolve("kafka-1:80"), Some(("kafka-1:80".to_owned(), 80)));
+    assert_eq!(resolve("kafka-1:80-89"), Some(("kafka-1:80".to_owned(), 89)));
+    assert_eq!(["host:89-80", "host:80-", "host:80-70000", "host-80"].map(resolve), [None, None, None, None]);
 }
 
 #[test]

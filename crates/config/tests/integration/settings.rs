@@ -293,7 +293,8 @@ fn inter_broker_and_controller_listeners_match_kafka() {
         listener.name.in.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
         username=\"node\" password=\"p\" user_node=\"p\";\n";
     let inter_broker = |text: &str| broker(&format!("{base}{text}")).inter_broker;
-    let indexes = |text: &str| (inter_broker(text).brokers.index, inter_broker(text).controllers.index);
+    let indexes =
+        |text: &str| (inter_broker(text).brokers.index.unwrap(), inter_broker(text).controllers.index.unwrap());
     assert_eq!(indexes(""), (0, 0));
     assert_eq!(indexes("controller.listener.names=CONTROLLER"), (0, 2));
     assert_eq!(indexes("controller.listener.names=CONTROLLER\ninter.broker.listener.name=IN"), (1, 2));
@@ -302,14 +303,14 @@ fn inter_broker_and_controller_listeners_match_kafka() {
         listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT\n\
         controller.listener.names=CONTROLLER";
     assert_eq!(
-        broker(container_config).inter_broker.brokers.index,
+        broker(container_config).inter_broker.brokers.index.unwrap(),
         2,
         "PLAINTEXT should be preferred to PLAINTEXT_HOST, which is usually advertised as localhost"
     );
     let secured = inter_broker("inter.broker.listener.name=IN\nsasl.mechanism.inter.broker.protocol=PLAIN").brokers;
     let login = secured.login.expect("the SASL listener should have node credentials");
     assert_eq!((login.mechanism.name(), &*login.user, login.password.reveal()), ("PLAIN", "node", "p"));
-    assert!(secured.authenticates);
+    assert!(secured.config.authenticates());
     for (text, part) in [
         ("inter.broker.listener.name=OUT", "the name of a listener that is not in controller.listener.names"),
         ("security.inter.broker.protocol=SASL_SSL", "unsupported or unused security settings"),

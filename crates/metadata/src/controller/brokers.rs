@@ -11,7 +11,7 @@ use crate::request::{ConfigResource, RegisterBroker, RegisteredBroker, Unregiste
 /// Returns whether a different process has registered with this broker ID since the registering broker last read the
 /// metadata. The registering broker must then retry with the current broker epoch.
 pub(super) fn is_stale_registration(image: &Image, request: &RegisterBroker) -> bool {
-    let other = image.broker(request.broker_id).filter(|existing| existing.incarnation_id != request.incarnation_id);
+    let other = image.node(request.broker_id).filter(|existing| existing.incarnation_id != request.incarnation_id);
     other.is_some_and(|other| request.previous_epoch.is_some_and(|epoch| epoch != other.epoch))
 }
 
@@ -43,10 +43,14 @@ impl EntryBuilder<'_> {
         if is_stale_registration(&self.image, &request) {
             return Err(RegisterBrokerError::Duplicate(request.broker_id));
         }
-        let existing = self.image.broker(request.broker_id);
+        let replicas = self.image.load(request.broker_id).replicas;
+        if request.is_controller_only && replicas > 0 {
+            return Err(RegisterBrokerError::HasReplicas { broker: request.broker_id, replicas });
+        }
+        let existing = self.image.node(request.broker_id);
         let is_local =
             self.image.controller() == Some(request.broker_id) && request.incarnation_id == local_incarnation_id;
-        let is_standalone = is_local && self.image.brokers().nth(1).is_none();
+        let is_standalone = is_local && self.image.nodes().nth(1).is_none();
         let (broker_epoch, fenced, state_change_offset) = match existing {
             Some(existing) if existing.incarnation_id == request.incarnation_id => {
                 (existing.epoch, existing.fenced, existing.state_change_offset)
@@ -65,6 +69,7 @@ impl EntryBuilder<'_> {
             fenced,
             registered_ms: self.now_ms,
             state_change_offset: state_change_offset.0,
+            is_controller_only: request.is_controller_only,
         })])?;
         Ok(RegisteredBroker { broker_epoch })
     }
@@ -72,7 +77,7 @@ impl EntryBuilder<'_> {
     /// Decommissions a node: removes its broker registration and its quorum membership in one entry.
     pub(super) fn unregister_broker(&mut self, request: UnregisterBroker) -> Result<(), UnregisterBrokerError> {
         let broker_id = request.broker_id;
-        let broker = self.image.broker(broker_id);
+        let broker = self.image.node(broker_id);
         // A node that joined the quorum but never registered has only a quorum membership to remove.
         let member = self.image.quorum().find(|member| member.node_id() == broker_id);
         if broker.is_none() && member.is_none() {
@@ -100,13 +105,13 @@ impl EntryBuilder<'_> {
     /// to other brokers.
     pub(super) fn drain_change_record(&self, resource: &ConfigResource, configs: &Configs) -> Option<Record> {
         let ConfigResource::Broker(Some(id)) = resource else { return None };
-        let broker = self.image.broker(*id).filter(|broker| broker.is_drained != has_drain(configs))?;
+        let broker = self.image.node(*id).filter(|broker| broker.is_drained != has_drain(configs))?;
         Some(Record::RegisterBroker(record::RegisterBroker { state_change_offset: self.offset.0, ..broker.into() }))
     }
 
     /// Returns the records that fence `brokers`, or unfence them if `fenced` is false.
     pub(super) fn fencing_records(&self, brokers: &[BrokerId], fenced: bool) -> Vec<Record> {
-        let registered = brokers.iter().filter_map(|id| self.image.broker(*id));
+        let registered = brokers.iter().filter_map(|id| self.image.node(*id));
         let record = |broker: &Broker| {
             Record::RegisterBroker(record::RegisterBroker {
                 fenced,

@@ -78,7 +78,7 @@ impl EntryBuilder<'_> {
             }
             ConfigResource::Topic(name) => Ok((RESOURCE_TOPIC, name.clone())),
             ConfigResource::Broker(None) => Ok((RESOURCE_BROKER, String::new())),
-            ConfigResource::Broker(Some(id)) if self.image.broker(*id).is_none() => {
+            ConfigResource::Broker(Some(id)) if self.image.node(*id).is_none() => {
                 Err(SetConfigsError::UnknownBroker(id.to_string()))
             }
             ConfigResource::Broker(Some(id)) => Ok((RESOURCE_BROKER, id.to_string())),

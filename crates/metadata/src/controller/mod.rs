@@ -347,7 +347,7 @@ impl Controller {
             && !brokers::is_stale_registration(&self.pending_image, register)
             && self
                 .pending_image
-                .broker(register.broker_id)
+                .node(register.broker_id)
                 .is_some_and(|registered| registered.incarnation_id != register.incarnation_id)
             && self.pending_image.quorum().any(|member| {
                 member.node_id() == register.broker_id && member.directory_id.uuid() == register.directory_id

@@ -7,6 +7,7 @@ use chronik_protocol::types::BrokerId;
 
 use super::{Controller, EntryBuilder};
 use crate::error::{JoinQuorumError, UnregisterBrokerError};
+use crate::feature_level::Feature;
 use crate::image::Image;
 use crate::record::{Endpoint, QuorumMember, Record};
 use crate::request::{Activate, DiskState, JoinQuorum, JoinedQuorum};
@@ -39,8 +40,7 @@ impl Image {
     /// Returns whether an observer should be promoted to voter.
     ///
     /// Four voters tolerate no more failures than three, so a promotion to an even count happens only if a second
-    /// unfenced observer can be promoted next. Members with `broker.drain=true` are not counted, because they are about
-    /// to be replaced.
+    /// unfenced observer can be promoted next. Members that should not vote are not counted.
     pub fn needs_voter(&self) -> bool {
         self.needs_voter_among(|member| self.is_up(member.node_id()))
     }
@@ -51,26 +51,32 @@ impl Image {
     }
 
     fn needs_voter_among(&self, is_candidate: impl Fn(&QuorumMember) -> bool) -> bool {
-        let undrained = || self.quorum().filter(|member| !self.is_drained(member.node_id()));
-        let voters = undrained().filter(|member| member.role == QuorumMember::VOTER).count();
+        let eligible = || self.quorum().filter(|member| self.may_vote(member));
+        let voters = eligible().filter(|member| member.role == QuorumMember::VOTER).count();
         let observers =
-            undrained().filter(|member| member.role == QuorumMember::OBSERVER && is_candidate(member)).count();
-        // The quorum may exceed `MAX_VOTERS` by one, so that a new voter can be promoted before a voter with
-        // `broker.drain=true` is demoted.
+            eligible().filter(|member| member.role == QuorumMember::OBSERVER && is_candidate(member)).count();
+        // The quorum may exceed `MAX_VOTERS` by one, so that a new voter can be promoted before a voter that should
+        // not vote is demoted.
         voters < MAX_VOTERS && self.voters().count() <= MAX_VOTERS && observers > voters % 2
     }
 
     /// Returns whether `member` is an observer that should request promotion to voter.
     pub fn should_promote(&self, member: &QuorumMember) -> bool {
-        member.role == QuorumMember::OBSERVER && self.needs_voter() && !self.is_drained(member.node_id())
+        member.role == QuorumMember::OBSERVER && self.needs_voter() && self.may_vote(member)
+    }
+
+    /// Returns whether `member` is eligible to be a voter: it has the controller role and is not drained. A voter that
+    /// loses its eligibility keeps voting until another node replaces it.
+    pub fn may_vote(&self, member: &QuorumMember) -> bool {
+        !member.is_broker_only && !self.is_drained(member.node_id())
     }
 
     fn is_up(&self, node_id: BrokerId) -> bool {
-        self.broker(node_id).is_some_and(|broker| !broker.fenced)
+        self.node(node_id).is_some_and(|broker| !broker.fenced)
     }
 
     /// Returns the voter to demote to observer if the number of voters is even and no promotion can make it odd.
-    /// Prefers a voter with `broker.drain=true`, then a fenced one. Never returns the active controller, which can be
+    /// Prefers a voter that should not vote, then a fenced one. Never returns the active controller, which can be
     /// demoted only after another node has taken over.
     fn voter_to_demote(&self) -> Option<&QuorumMember> {
         let is_member = |id: BrokerId| self.quorum().any(|member| member.node_id() == id);
@@ -79,13 +85,13 @@ impl Image {
         // instead.
         if self.voters().count() % 2 == 1
             || self.needs_voter_when_all_up()
-            || !self.brokers().all(|broker| is_member(broker.id))
+            || !self.nodes().all(|node| is_member(node.id))
         {
             return None;
         }
         let is_controller = |member: &QuorumMember| self.controller() == Some(member.node_id());
         let order = |member: &&QuorumMember| {
-            (self.is_drained(member.node_id()), !is_controller(member), !self.is_up(member.node_id()), member.member_id)
+            (!self.may_vote(member), !is_controller(member), !self.is_up(member.node_id()), member.member_id)
         };
         self.voters().max_by_key(order).filter(|member| !is_controller(member))
     }
@@ -105,6 +111,7 @@ impl EntryBuilder<'_> {
         local: &Activate,
     ) -> Result<JoinedQuorum, JoinQuorumError> {
         let JoinQuorum { node_id: requested, directory_id, host, port, has_log, is_empty, .. } = request;
+        let is_broker_only = request.is_broker_only && self.image.supports(Feature::NodeRoles);
         if self.image.quorum().next().is_none() {
             self.add_unchecked(vec![Record::QuorumMember(QuorumMember {
                 member_id: self.offset.0 as u64 + 1,
@@ -113,6 +120,7 @@ impl EntryBuilder<'_> {
                 role: QuorumMember::VOTER,
                 host: local.host.clone(),
                 port: local.port.into(),
+                is_broker_only: false,
             })]);
             return Err(JoinQuorumError::QuorumInitializing);
         }
@@ -132,7 +140,7 @@ impl EntryBuilder<'_> {
             None if requested == -1 => {
                 let has_same_address =
                     |endpoint: &Endpoint| (&endpoint.host, endpoint.port) == (&host, u32::from(port));
-                let previous = self.image.brokers().find(|broker| broker.endpoints.iter().any(has_same_address));
+                let previous = self.image.nodes().find(|broker| broker.endpoints.iter().any(has_same_address));
                 previous.map_or_else(|| self.unused_node_id(), |previous| previous.id)
             }
             None => requested,
@@ -156,7 +164,9 @@ impl EntryBuilder<'_> {
             }
         }
         let (member_id, role) = match &existing {
-            Some(existing) if self.image.should_promote(existing) => (existing.member_id, QuorumMember::VOTER),
+            Some(existing) if !is_broker_only && self.image.should_promote(existing) => {
+                (existing.member_id, QuorumMember::VOTER)
+            }
             Some(existing) => (existing.member_id, existing.role),
             None => (self.offset.0 as u64 + 1, QuorumMember::OBSERVER),
         };
@@ -167,6 +177,7 @@ impl EntryBuilder<'_> {
             role,
             host,
             port: port.into(),
+            is_broker_only,
         };
         if existing.as_ref() != Some(&member) {
             self.add_unchecked(vec![Record::QuorumMember(member)]);
@@ -179,7 +190,7 @@ impl EntryBuilder<'_> {
     /// there is no such ID, returns the lowest free one.
     fn unused_node_id(&self) -> BrokerId {
         let members = self.image.quorum().map(|member| member.node_id());
-        let used: BTreeSet<_> = members.chain(self.image.brokers().map(|broker| broker.id)).collect();
+        let used: BTreeSet<_> = members.chain(self.image.nodes().map(|broker| broker.id)).collect();
         let lowest_free = || (1..i32::MAX).map(BrokerId).find(|id| !used.contains(id));
         used.last()
             .and_then(|highest| highest.0.checked_add(1))
@@ -216,7 +227,7 @@ impl EntryBuilder<'_> {
         is_empty: bool,
     ) -> JoinQuorumError {
         let node_id = replaced.node_id();
-        let is_alive = self.image.broker(node_id).is_some_and(|broker| !broker.fenced)
+        let is_alive = self.image.node(node_id).is_some_and(|broker| !broker.fenced)
             && replaced.directory_id.uuid() != new_directory_id;
         let voters = self.image.voters().count();
         let is_last = replaced.role == QuorumMember::VOTER && voters == 1;

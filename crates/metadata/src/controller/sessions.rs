@@ -143,7 +143,7 @@ impl BrokerSessions {
     fn is_local(&self, image: &Image, broker_id: BrokerId) -> bool {
         let is_current = |broker: &Broker| self.local_incarnation_id.is_none_or(|id| id == broker.incarnation_id);
         image.controller() == Some(broker_id)
-            && (image.broker(broker_id).is_some_and(is_current) || image.brokers().nth(1).is_none())
+            && (image.node(broker_id).is_some_and(is_current) || image.nodes().nth(1).is_none())
     }
 
     /// Returns the status of every registered broker.
@@ -165,7 +165,7 @@ impl BrokerSessions {
         heartbeat: BrokerHeartbeat,
     ) -> Result<HeartbeatResponse, HeartbeatError> {
         let BrokerHeartbeat { broker_id, broker_epoch, metadata_offset, want_shut_down, .. } = heartbeat;
-        let broker = committed.broker(broker_id).ok_or(HeartbeatError::UnknownBroker(broker_id))?;
+        let broker = committed.node(broker_id).ok_or(HeartbeatError::UnknownBroker(broker_id))?;
         if broker.epoch != broker_epoch {
             let (broker, current, requested) = (broker_id, broker.epoch, broker_epoch);
             return Err(HeartbeatError::StaleBrokerEpoch { broker, current, requested });
@@ -200,12 +200,13 @@ impl BrokerSessions {
         let stands_out = |slow: &&Broker| {
             let Some(slow_latency) = latency(slow).filter(|latency| latency.sustained_ms > 0) else { return false };
             let is_serving = |other: &&Broker| other.id != slow.id && !other.fenced && self.is_alive(image, other.id);
-            let others: Vec<SyncLatency> = image.brokers().filter(is_serving).filter_map(latency).collect();
+            let others: Vec<SyncLatency> =
+                nodes_like(image, slow.is_controller_only).filter(is_serving).filter_map(latency).collect();
             let is_faster =
                 |other: &&SyncLatency| other.peak_ms.saturating_mul(SLOW_DISK_FACTOR) <= slow_latency.sustained_ms;
             2 * others.iter().filter(is_faster).count() > others.len() + 1
         };
-        let slow: Vec<BrokerId> = image.brokers().filter(stands_out).map(|broker| broker.id).collect();
+        let slow: Vec<BrokerId> = image.nodes().filter(stands_out).map(|broker| broker.id).collect();
         for (id, session) in &mut self.by_broker {
             let recent = session.slow_disk_at_ms.filter(|at_ms| now_ms < at_ms + SLOW_DISK_HOLD_MS);
             session.slow_disk_at_ms = if slow.contains(id) { Some(now_ms) } else { recent };
@@ -244,10 +245,13 @@ impl BrokerSessions {
         };
         // Only brokers with healthy disks are checked for liveness, because a broker that cannot write to its disk
         // appears unreachable to the Raft leader even though it is running.
-        let (affected, healthy): (Vec<_>, Vec<_>) = image.brokers().partition(is_affected);
-        let serving = healthy.iter().filter(|broker| !broker.fenced && self.is_alive(image, broker.id));
-        let are_enough = serving.count() > affected.len();
-        affected.iter().filter(|_| are_enough).map(|broker| broker.id).collect()
+        let outnumbered = |is_controller_only| {
+            let (affected, healthy): (Vec<_>, Vec<_>) = nodes_like(image, is_controller_only).partition(is_affected);
+            let serving = healthy.iter().filter(|broker| !broker.fenced && self.is_alive(image, broker.id));
+            let are_enough = serving.count() > affected.len();
+            affected.into_iter().filter(move |_| are_enough).map(|broker| broker.id)
+        };
+        outnumbered(false).chain(outnumbered(true)).collect()
     }
 
     /// Returns the last heartbeat received from a broker.
@@ -259,7 +263,7 @@ impl BrokerSessions {
     /// with its current epoch and is neither unreachable nor known to have exited.
     pub fn is_alive(&self, image: &Image, broker_id: BrokerId) -> bool {
         let is_current = |heartbeat: &BrokerHeartbeat| {
-            image.broker(broker_id).is_some_and(|broker| broker.epoch == heartbeat.broker_epoch)
+            image.node(broker_id).is_some_and(|broker| broker.epoch == heartbeat.broker_epoch)
         };
         let has_exited = self.by_broker.get(&broker_id).is_some_and(|session| session.has_exited);
         let has_heartbeat = self.last_heartbeat(broker_id).is_some_and(is_current)
@@ -306,12 +310,12 @@ impl BrokerSessions {
         let was_stalled =
             self.last_tick_ms.is_none_or(|last_tick_ms| now_ms.saturating_sub(last_tick_ms) > self.timeout_ms / 2);
         self.last_tick_ms = Some(now_ms);
-        self.by_broker.retain(|id, _| image.broker(*id).is_some());
+        self.by_broker.retain(|id, _| image.node(*id).is_some());
         let (mut transitions, mut unexpired) = (BrokerTransitions::default(), BTreeSet::new());
         let is_staying = |id| self.by_broker.get(&id).is_none_or(|session| session.shutdown_requested_ms.is_none());
         let has_successors = image.brokers().any(|broker| !broker.fenced && is_staying(broker.id));
         let [low, full] = [DiskState::Low, DiskState::Full].map(|state| self.brokers_with_disk_state(image, state));
-        for broker in image.brokers() {
+        for broker in image.nodes() {
             let is_local = self.is_local(image, broker.id);
             let session = self.by_broker.entry(broker.id);
             let session = session.or_insert(BrokerSession::new(now_ms));
@@ -354,7 +358,7 @@ impl BrokerSessions {
         }
         // A bad disk can be compared with the others only after they have been reported, so until then a new controller
         // leaves its broker fenced.
-        if image.brokers().any(|broker| !broker.fenced && self.last_heartbeat(broker.id).is_none()) {
+        if image.nodes().any(|broker| !broker.fenced && self.last_heartbeat(broker.id).is_none()) {
             let has_bad_disk =
                 |last: &BrokerHeartbeat| last.disk >= DiskState::Full || last.sync_latency.sustained_ms > 0;
             transitions.to_unfence.retain(|id| !self.last_heartbeat(*id).is_some_and(has_bad_disk));
@@ -376,7 +380,7 @@ impl BrokerSessions {
 
     /// Returns the time by which the next tick is due, or `None` if no session can expire.
     pub fn next_ms(&self, now_ms: u64, image: &Image) -> Option<u64> {
-        let at_risk = image.brokers().filter(|broker| !broker.fenced && !self.is_local(image, broker.id));
+        let at_risk = image.nodes().filter(|broker| !broker.fenced && !self.is_local(image, broker.id));
         let deadlines =
             at_risk.filter_map(|broker| Some(self.by_broker.get(&broker.id)?.last_contact_ms + self.timeout_ms));
         // The controller's timer ticks must be frequent enough to quickly detect both its own stalls and an unreachable
@@ -385,4 +389,10 @@ impl BrokerSessions {
             .min()
             .map(|deadline_ms| deadline_ms.min(now_ms + (self.timeout_ms / 4).min(SESSION_CHECK_INTERVAL_MS)))
     }
+}
+
+/// Returns either the dedicated controllers or the brokers. A node's disk is compared only within its own group,
+/// because only a node of the same group can take over its work.
+fn nodes_like(image: &Image, is_controller_only: bool) -> impl Iterator<Item = &Broker> {
+    image.nodes().filter(move |node| node.is_controller_only == is_controller_only)
 }

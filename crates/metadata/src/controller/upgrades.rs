@@ -26,13 +26,13 @@ pub(super) fn feature_level_record(
     let controller = image.controller()?;
     // A node may have been downgraded since an earlier heartbeat, so it must confirm its level after the last restart
     // of any other node.
-    let last_registration = image.brokers().map(|broker| broker.epoch).max().unwrap_or(-1);
+    let last_registration = image.nodes().map(|broker| broker.epoch).max().unwrap_or(-1);
     let confirmed_level = |id: BrokerId| match sessions.last_heartbeat(id).filter(|_| sessions.is_alive(image, id)) {
         Some(heartbeat) if heartbeat.metadata_offset >= last_registration => heartbeat.supported_level,
         None if is_injected(Fault::FeatureLevelRaisedEarly) => config.supported_level,
         _ => 0,
     };
-    let nodes = image.brokers().map(|broker| broker.id).chain(image.quorum().map(|member| member.node_id()));
+    let nodes = image.nodes().map(|broker| broker.id).chain(image.quorum().map(|member| member.node_id()));
     let level = nodes.filter(|id| *id != controller).map(confirmed_level).fold(config.supported_level, u32::min);
     (level > image.feature_level()).then_some(Record::FeatureLevel(FeatureLevel { level }))
 }

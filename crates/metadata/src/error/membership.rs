@@ -62,6 +62,17 @@ pub enum RegisterBrokerError {
     /// The node has been decommissioned.
     #[error("node {0} was removed from the cluster")]
     Removed(BrokerId),
+    /// The node wants to register as a dedicated controller, but it is still assigned replicas.
+    #[error(
+        "node {broker} has process.roles=controller, but it still hosts {replicas} replicas; start it with the broker \
+         role, and run `chronik node drain {broker}` before you change its roles"
+    )]
+    HasReplicas {
+        /// The node's ID.
+        broker: BrokerId,
+        /// The number of replicas that are assigned to the node.
+        replicas: u64,
+    },
     /// Registering the broker would exceed a cap on the size of the cluster's metadata.
     #[error("{0}")]
     Limit(#[from] LimitError),
@@ -76,7 +87,9 @@ impl RegisterBrokerError {
     /// Returns the Kafka error code for this error.
     pub fn code(&self) -> ErrorCode {
         match self {
-            RegisterBrokerError::Id(_) | RegisterBrokerError::Port(_) => ErrorCode::InvalidRequest,
+            RegisterBrokerError::Id(_) | RegisterBrokerError::Port(_) | RegisterBrokerError::HasReplicas { .. } => {
+                ErrorCode::InvalidRequest
+            }
             RegisterBrokerError::Duplicate(_) => ErrorCode::DuplicateBrokerRegistration,
             RegisterBrokerError::Removed(_) => ErrorCode::BrokerIdNotRegistered,
             RegisterBrokerError::Limit(e) => e.code(),

@@ -97,13 +97,14 @@ impl Image {
             registered_ms: r.registered_ms,
             state_change_offset: Offset(r.state_change_offset),
             is_drained: has_drain(self.broker_configs(Some(id))),
+            is_controller_only: r.is_controller_only,
         };
         self.brokers.insert(id, Arc::new(broker));
     }
 
     fn unregister_broker(&mut self, r: &UnregisterBroker) {
         let id = BrokerId(r.broker_id);
-        if self.broker(id).is_some_and(|broker| broker.epoch == r.broker_epoch) {
+        if self.node(id).is_some_and(|broker| broker.epoch == r.broker_epoch) {
             self.brokers.remove(&id);
             self.remove_configs(RESOURCE_BROKER, &id.to_string());
         }
@@ -247,7 +248,7 @@ impl Image {
             visit(&Record::FinalizedFeature(FinalizedFeature { name: name.as_ref().to_owned(), level: *level }));
         }
         self.quorum().for_each(|member| visit(&Record::QuorumMember(member.clone())));
-        self.brokers().for_each(|broker| visit(&Record::RegisterBroker(broker.into())));
+        self.nodes().for_each(|broker| visit(&Record::RegisterBroker(broker.into())));
         for deleted in self.tombstones.iter() {
             visit(&Record::RemoveTopic(RemoveTopic { topic_id: deleted.into() }));
         }
@@ -296,6 +297,7 @@ impl From<&Broker> for RegisterBroker {
             fenced: broker.fenced,
             registered_ms: broker.registered_ms,
             state_change_offset: broker.state_change_offset.0,
+            is_controller_only: broker.is_controller_only,
         }
     }
 }

@@ -97,7 +97,7 @@ pub type Configs = BTreeMap<String, String>;
 
 static NO_CONFIGS: Configs = BTreeMap::new();
 
-/// A registered broker.
+/// The registration of a node. A dedicated controller registers and sends heartbeats like a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
     /// The broker ID (`node.id`).
@@ -120,6 +120,8 @@ pub struct Broker {
     /// Whether [`DRAIN_CONFIG`] is set. A drained broker receives no new replicas, and leads partitions or coordinates
     /// groups only if no other broker can.
     pub is_drained: bool,
+    /// Whether the node is a dedicated controller (`process.roles=controller`). [`Image::brokers`] omits such nodes.
+    pub is_controller_only: bool,
 }
 
 /// A hash of the metadata image at one offset. Nodes compare fingerprints to detect that their metadata has diverged.
@@ -255,20 +257,30 @@ impl Image {
         self.quorum.values().map(|member| &**member)
     }
 
-    /// Returns all registered brokers, including fenced ones, in order of ID.
-    pub fn brokers(&self) -> impl Iterator<Item = &Broker> {
-        self.brokers.values().map(|broker| &**broker)
+    /// Returns all registered nodes, including fenced ones and dedicated controllers, in order of ID.
+    pub fn nodes(&self) -> impl Iterator<Item = &Broker> {
+        self.brokers.values().map(|node| &**node)
     }
 
-    /// Returns the registered broker with this ID.
+    /// Returns the registered node with this ID, which may be a dedicated controller.
+    pub fn node(&self, id: BrokerId) -> Option<&Broker> {
+        self.brokers.get(&id).map(|node| &**node)
+    }
+
+    /// Returns the registered nodes that can host replicas and serve clients, including fenced ones, in order of ID.
+    pub fn brokers(&self) -> impl Iterator<Item = &Broker> {
+        self.nodes().filter(|node| !node.is_controller_only)
+    }
+
+    /// Returns the registered node with this ID, unless it is a dedicated controller.
     pub fn broker(&self, id: BrokerId) -> Option<&Broker> {
-        self.brokers.get(&id).map(|broker| &**broker)
+        self.node(id).filter(|node| !node.is_controller_only)
     }
 
     /// Returns whether a broker is registered and [drained](Broker::is_drained), which means that it has
     /// `broker.drain=true`.
     pub fn is_drained(&self, id: BrokerId) -> bool {
-        self.broker(id).is_some_and(|broker| broker.is_drained)
+        self.node(id).is_some_and(|node| node.is_drained)
     }
 
     /// Returns the number of replicas and leaders on a broker.
@@ -519,7 +531,7 @@ impl Image {
             + self.removal_bounds.len() * size_of::<(PartitionKey, RemovalBound)>()
             + self.tombstones.memory_bytes()
             + self.configs.values().map(by_name).sum::<usize>()
-            + self.brokers().map(|b| size_of::<Broker>() + 32 + endpoints(b)).sum::<usize>()
+            + self.nodes().map(|b| size_of::<Broker>() + 32 + endpoints(b)).sum::<usize>()
             + self.quorum().map(|member| size_of::<QuorumMember>() + 32 + member.host.len()).sum::<usize>()
             + self.groups.memory_bytes()
             + self.transactions.memory_bytes()

@@ -27,6 +27,7 @@ fn single_voter() -> Controller {
         role: QuorumMember::VOTER,
         host: "h1".to_owned(),
         port: 9092,
+        is_broker_only: false,
     };
     image.apply(image.offset() + 1, LeaderEpoch(1), &[Record::QuorumMember(member)]);
     Controller::new(1, LeaderEpoch(1), image, ControllerConfig::default())
@@ -43,6 +44,7 @@ fn join(controller: &mut Controller, node_id: i32, directory: u128, has_log: boo
         has_log,
         is_empty: !has_log,
         supported_level: LATEST_LEVEL,
+        is_broker_only: false,
     };
     match controller.handle(1, Request::JoinQuorum(request)).response {
         Response::JoinQuorum(joined) => joined.map_err(|e| e.code().code()),
@@ -116,6 +118,7 @@ fn node_with_empty_disk_is_recognized_by_its_address() {
             has_log: false,
             is_empty: true,
             supported_level: LATEST_LEVEL,
+            is_broker_only: false,
         };
         match controller.handle(1, Request::JoinQuorum(request)).response {
             Response::JoinQuorum(Ok(joined)) => {
@@ -290,6 +293,7 @@ fn node_that_lost_only_metadata_stays_in_elr_if_peers_are_down() {
         has_log: false,
         is_empty: false,
         supported_level: LATEST_LEVEL,
+        is_broker_only: false,
     };
     controller.handle(1, Request::JoinQuorum(request));
     assert_eq!(controller.pending_image().topic("t").expect("the topic exists").partitions()[0].elr(), [2, 3]);

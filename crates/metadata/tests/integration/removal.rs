@@ -116,6 +116,7 @@ impl Cluster {
             has_log,
             is_empty: !has_log,
             supported_level: LATEST_LEVEL,
+            is_broker_only: false,
         };
         matches!(self.handle(Request::JoinQuorum(request)), Response::JoinQuorum(Ok(_)))
     }
@@ -260,6 +261,7 @@ fn delayed_requests_do_not_restore_a_removed_node() {
         has_log: true,
         is_empty: false,
         supported_level: LATEST_LEVEL,
+        is_broker_only: false,
     };
     let response = cluster.handle(Request::JoinQuorum(late.clone()));
     assert_eq!(response, Response::JoinQuorum(Err(JoinQuorumError::Removed(BrokerId(3)))));

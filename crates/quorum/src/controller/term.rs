@@ -29,7 +29,7 @@ use super::handle::{ControllerOptions, HeartbeatReply, MemberState, Reply, Submi
 use super::{brokers, partition_changes};
 use crate::StartError;
 use crate::lane::Lane;
-use crate::log::{MetadataLog, NotCommitted, Proposal};
+use crate::log::{MetadataLog, NotCommitted, Proposal, ProposeError};
 
 /// The approximate maximum size of the entries in one proposal, in bytes.
 const MAX_PROPOSAL_BYTES: usize = 8 << 20;
@@ -383,7 +383,16 @@ impl ActiveController {
             let _ = reply.send(failed.map_or(Ok(response), |error| Err(error.clone().into())));
         }
         if let Some(error) = error {
-            tracing::warn!(%error, entries = entries - committed, "metadata entries were not confirmed as committed; failing the requests that depend on them");
+            let entries = entries - committed;
+            let message = "metadata entries were not confirmed as committed; failing the requests that depend on them";
+            match error {
+                ProposeError::OutOfResources { .. } | ProposeError::TooLarge { .. } => {
+                    tracing::warn!(%error, entries, message)
+                }
+                // These errors accompany a change of the controller or the quorum, or a failure that is logged
+                // elsewhere.
+                _ => tracing::info!(%error, entries, message),
+            }
             self.reject_unproposed();
             self.controller.reset(Image::clone(&self.log.image()));
             self.next_tick_ms = Some(self.env.clock.monotonic_ms() + PROPOSAL_RETRY_BACKOFF.as_millis() as u64);

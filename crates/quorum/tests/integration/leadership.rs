@@ -237,6 +237,7 @@ fn broker() -> RegisterBroker {
         rack: None,
         previous_epoch: None,
         supported_level: LATEST_LEVEL,
+        is_controller_only: false,
     }
 }
 

@@ -86,6 +86,7 @@ async fn broker_requests_go_ahead_of_full_client_queues() {
         rack: None,
         previous_epoch: None,
         supported_level: LATEST_LEVEL,
+        is_controller_only: false,
     });
     let registered = with_timeout(registration).await.expect("the queue has capacity").expect("the broker is new");
     assert_eq!(registered.broker_epoch, next_offset.0, "the registration should be the first new entry");

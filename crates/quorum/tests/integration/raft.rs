@@ -201,6 +201,7 @@ impl TestCluster {
             has_log: false,
             is_empty: true,
             supported_level: LATEST_LEVEL,
+            is_broker_only: false,
         };
         let first = self.running.lock()[&1].controller.clone();
         let joined = async {

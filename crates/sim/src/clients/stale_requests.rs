@@ -93,6 +93,7 @@ fn requests((incarnation, since): &Incarnation, image: &Image) -> Vec<Request> {
             rack: incarnation.rack.clone(),
             previous_epoch: Some(-1),
             supported_level: LATEST_LEVEL,
+            is_controller_only: false,
         })
     }));
     let mut partitions =

@@ -135,8 +135,7 @@ fn is_inter_broker_credential(cx: &Context<'_>, user: &str, mechanism: i32) -> b
     let config = cx.broker.settings.config();
     let InterBrokerConfig { brokers, controllers } = &config.inter_broker;
     let is_in_cluster = cx.broker.controller.image().quorum().next().is_some();
-    let mut shared_listeners =
-        [brokers, controllers].into_iter().filter(|listener| !config.listeners[listener.index].controller);
+    let mut shared_listeners = [brokers, controllers].into_iter().filter(|listener| !listener.config.controller);
     let uses_credential = |listener: &NodeListener| {
         let login = listener.login.as_ref().filter(|login| login.user == user);
         login.is_some_and(|login| login.mechanism.hash().map(scram_mechanism) == Some(mechanism))

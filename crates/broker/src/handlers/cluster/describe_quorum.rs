@@ -87,8 +87,13 @@ async fn describe_metadata_log(cx: &Context<'_>) -> PartitionData {
             .with_last_caught_up_timestamp(caught_up_ms);
         match progress.and_then(|progress| Some((progress.applied?, progress.fingerprint))) {
             Some((applied, fingerprint)) => {
-                ReplicaImage { applied, image: fingerprint.map(|fingerprint| (fingerprint.offset, fingerprint.hash)) }
-                    .attach_to(state)
+                let is_fenced = image.node(node_id).is_none_or(|node| node.fenced);
+                ReplicaImage {
+                    applied,
+                    image: fingerprint.map(|fingerprint| (fingerprint.offset, fingerprint.hash)),
+                    is_fenced,
+                }
+                .attach_to(state)
             }
             None => state,
         }
@@ -121,5 +126,5 @@ fn nodes(cx: &Context<'_>) -> Vec<Node> {
         let listeners = broker.endpoints.iter().map(listener).collect();
         Node::default().with_node_id(broker.id).with_listeners(listeners)
     };
-    image.brokers().map(node).collect()
+    image.nodes().map(node).collect()
 }

@@ -25,7 +25,7 @@ impl NodeAccounts {
         };
         let listeners = [&config.inter_broker.controllers, &config.inter_broker.brokers];
         let accounts =
-            listeners.into_iter().filter_map(|listener| Some((listener.index, account(listener.login.as_ref()?))));
+            listeners.into_iter().filter_map(|listener| Some((listener.index?, account(listener.login.as_ref()?))));
         NodeAccounts(accounts.collect())
     }
 

@@ -19,7 +19,7 @@ use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionKey};
 use chronik_quorum::ControllerHandle;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use crate::partitions::{Partitions, ReplicationThrottle, ThrottleSide};
@@ -29,6 +29,8 @@ use session::{PARTITION_BACKOFF, ReplicaFetchSession};
 
 /// Backoff after a failed fetch.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// How long fetches must fail before the fetcher warns. They fail briefly when a whole cluster stops or starts.
+const WARNING_DELAY: Duration = Duration::from_secs(5);
 /// Initial fetch timeout, in addition to the request's maximum wait time. After a network fault, the timeout is the
 /// only way to detect a lost response. It doubles after each timeout, up to `MAX_FETCH_TIMEOUT`, so that a slow leader
 /// can still respond.
@@ -137,6 +139,7 @@ impl Fetcher {
     async fn run(mut self) {
         let (mut session, mut connection) = (ReplicaFetchSession::default(), None);
         let (mut is_disconnected, mut fetch_timeout) = (false, INITIAL_FETCH_TIMEOUT);
+        let mut failing_since = None;
         while self.followed.has_changed().is_ok() {
             let followed = self.followed.borrow_and_update().clone();
             session.set_assignment(&followed);
@@ -150,14 +153,15 @@ impl Fetcher {
             };
             match fetched {
                 Ok(response) => {
-                    fetch_timeout = INITIAL_FETCH_TIMEOUT;
+                    (fetch_timeout, failing_since) = (INITIAL_FETCH_TIMEOUT, None);
                     if std::mem::take(&mut is_disconnected) {
                         info!(leader = %self.leader, "resumed fetching from the leader");
                     }
                     session = self.process_response(session, response).await;
                 }
                 Err(error) => {
-                    if !std::mem::replace(&mut is_disconnected, true) {
+                    let is_lasting = failing_since.get_or_insert_with(Instant::now).elapsed() >= WARNING_DELAY;
+                    if is_lasting && !std::mem::replace(&mut is_disconnected, true) {
                         warn!(leader = %self.leader, %error, "cannot fetch from the leader; retrying");
                     }
                     if error.kind() == io::ErrorKind::TimedOut {

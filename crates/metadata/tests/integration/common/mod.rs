@@ -126,6 +126,7 @@ pub fn register(broker_id: impl Into<BrokerId>, incarnation: u128, rack: Option<
         rack,
         previous_epoch: None,
         supported_level: LATEST_LEVEL,
+        is_controller_only: false,
     }
 }
 

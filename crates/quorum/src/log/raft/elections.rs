@@ -36,8 +36,9 @@ pub(super) fn report(cause: ElectionCause, elections: &ElectionCounts, node: imp
             tracing::info!("this node became the metadata quorum leader because it is the only voter");
             &elections.sole_voter
         }
+        // This also happens when a whole cluster stops. The broker warns if it stays without a controller.
         ElectionCause::LostMajority => {
-            tracing::warn!(
+            tracing::info!(
                 "this node resigned as the metadata quorum leader: it lost contact with a majority of voters"
             );
             &elections.lost_majority

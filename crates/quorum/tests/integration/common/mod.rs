@@ -197,6 +197,7 @@ pub async fn register(handle: &ControllerHandle, broker_id: impl Into<BrokerId>)
         rack: None,
         previous_epoch: None,
         supported_level: LATEST_LEVEL,
+        is_controller_only: false,
     };
     with_timeout(handle.register_broker(broker))
         .await

@@ -28,6 +28,7 @@ mod readiness;
 mod reconciler;
 mod regressions;
 mod replicas;
+mod roles;
 mod stalled;
 mod threads;
 mod tombstones;
