@@ -8,8 +8,13 @@ use crate::directory::DataDirError;
 
 /// Instructions that tell the operator how to rejoin a node whose local copy of the metadata is unusable. Following
 /// them is safe only if the remaining nodes have an active controller.
-pub const REJOIN_INSTRUCTIONS: &str = "To rejoin the cluster, remove __meta-0 from this node's data directory, then start the node with --join and the \
+const REJOIN_INSTRUCTIONS: &str = "To rejoin the cluster, remove __meta-0 from this node's data directory, then start the node with --join and the \
      address of another node. It fetches the metadata from the cluster and keeps its partition data";
+
+/// Appends the instructions for rejoining the cluster to the `reason` why a node must stop.
+pub(crate) fn with_rejoin_instructions(reason: String) -> String {
+    format!("{reason}. {REJOIN_INSTRUCTIONS}")
+}
 
 /// The reason why a broker failed to start. Each message is a single line for the operator.
 #[derive(Debug, thiserror::Error)]

@@ -107,7 +107,7 @@ mod stop;
 mod log_limit;
 
 pub use directory::{DataDirError, Identity};
-pub use error::{REJOIN_INSTRUCTIONS, StartError};
+pub use error::StartError;
 pub use settings::{LogLevel, Loggers, NoLoggers, ROOT_LOGGER};
 #[cfg(test)]
 pub(crate) use start::testing;

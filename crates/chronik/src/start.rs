@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use chronik_broker::{Broker, DataDirError, REJOIN_INSTRUCTIONS, StartError};
+use chronik_broker::{Broker, DataDirError, StartError};
 use chronik_env::real;
 use tracing::{info, warn};
 
@@ -82,7 +82,7 @@ pub fn run(Run { start: args, supervision }: &Run) -> Result<(), Failure> {
         };
         broker.shutdown().await;
         if let Some(reason) = fatal_reason {
-            Err(Failure::Storage(format!("{reason}. {REJOIN_INSTRUCTIONS}")))
+            Err(Failure::Storage(reason))
         } else if broker.has_failed() {
             Err(Failure::Storage(
                 "the broker stopped because its data directory failed; see the log for the cause".into(),

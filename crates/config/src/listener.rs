@@ -260,6 +260,11 @@ impl ProtocolMap {
     }
 }
 
+/// Returns whether `listener.security.protocol.map` has an entry for the listener `name`.
+pub(crate) fn has_protocol(settings: &Settings, name: &str) -> bool {
+    protocol_map(settings).is_ok_and(|map| map.by_name.contains_key(&name.to_ascii_uppercase()))
+}
+
 fn protocol_map(settings: &Settings) -> Result<ProtocolMap, ListenerError> {
     const KEY: &str = "listener.security.protocol.map";
     let text = settings.text(KEY).unwrap_or_default();

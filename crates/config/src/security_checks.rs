@@ -3,7 +3,7 @@
 
 use crate::error::ConfigError;
 use crate::layer::SettingLocation;
-use crate::listener::Listener;
+use crate::listener::{self, Listener};
 use crate::roles::Roles;
 use crate::settings::{Setting, Settings};
 use crate::table;
@@ -37,7 +37,7 @@ pub(crate) fn reject_unsupported(settings: &Settings, listeners: &[Listener], ro
             .iter()
             .find(|(setting_name, _)| *setting_name == key.name)
             .map(|(_, uses_setting)| uses_setting);
-        let is_unused = !is_for_brokers(name, listeners, roles)
+        let is_unused = !is_for_brokers(settings, name, listeners, roles)
             && uses_setting.is_some_and(|uses_setting| !affected_listeners(name, listeners).any(uses_setting));
         (is_unused && is_customized(key, &setting.value)) || is_unsupported(key, &setting.value)
     });
@@ -63,7 +63,7 @@ pub(crate) fn find_incomplete(
     has_authorizer: bool,
 ) -> Vec<IncompleteSetting> {
     let check = |(name, setting): (&str, &Setting)| {
-        let key = table::broker_key(name).filter(|_| !is_for_brokers(name, listeners, roles))?;
+        let key = table::broker_key(name).filter(|_| !is_for_brokers(settings, name, listeners, roles))?;
         let is_unused = |uses_setting: ListenerPredicate| {
             is_customized(key, &setting.value) && !affected_listeners(name, listeners).any(uses_setting)
         };
@@ -96,14 +96,20 @@ pub(crate) fn find_incomplete(
     settings.iter_configured().filter_map(check).collect()
 }
 
-/// Returns whether this node is a dedicated controller and `key` names a listener that it does not have. Controllers
-/// often share a configuration template with the brokers.
-fn is_for_brokers(key: &str, listeners: &[Listener], roles: Roles) -> bool {
-    roles == Roles::ControllerOnly && affected_listeners(key, listeners).next().is_none()
+/// Returns whether this node is a dedicated controller and `key` names a listener of the brokers: one that it does not
+/// have, but that is in `listener.security.protocol.map`. Controllers often share a template with the brokers.
+fn is_for_brokers(settings: &Settings, key: &str, listeners: &[Listener], roles: Roles) -> bool {
+    roles == Roles::ControllerOnly
+        && affected_listeners(key, listeners).next().is_none()
+        && listener_name(key).is_some_and(|name| listener::has_protocol(settings, name))
+}
+
+fn listener_name(key: &str) -> Option<&str> {
+    key.strip_prefix("listener.name.")?.split_once('.').map(|(listener, _)| listener)
 }
 
 /// Returns the listener named in the `listener.name.` prefix of `key`, or all listeners if `key` has no such prefix.
 fn affected_listeners<'a>(key: &'a str, listeners: &'a [Listener]) -> impl Iterator<Item = &'a Listener> {
-    let only = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.')).map(|(listener, _)| listener);
+    let only = listener_name(key);
     listeners.iter().filter(move |listener| only.is_none_or(|only| listener.name.eq_ignore_ascii_case(only)))
 }

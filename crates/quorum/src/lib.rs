@@ -31,6 +31,7 @@
 //!     is_copy: false,
 //!     supported_level: 1,
 //!     cluster_level: 0,
+//!     cluster_created_ms: None,
 //!     is_broker_only: false,
 //! };
 //! let action = |response| decide(&node(1, None), false, &[("broker-2:9092".to_owned(), response)]);

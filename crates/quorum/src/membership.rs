@@ -51,6 +51,10 @@ pub struct DiscoveryInfo {
     /// The feature level of the node's cluster, or 0 if the node does not know it.
     #[serde(default)]
     pub cluster_level: u32,
+    /// The creation time of the node's cluster in milliseconds since the Unix epoch, if the node knows it. It
+    /// distinguishes clusters that were created with the same configured ID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_created_ms: Option<i64>,
     /// Whether the node has `process.roles=broker`, so that it cannot bootstrap a cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_broker_only: bool,
@@ -168,6 +172,26 @@ pub fn detect_removal(
         "this node was removed from the metadata quorum while it was offline or unreachable, according to the node \
          at {address}"
     ))
+}
+
+/// Returns an error message if most voters' addresses now belong to a new cluster that has the same configured ID. In
+/// that case this node must stop, and may have the only copy of its cluster's metadata.
+///
+/// This happens if the voters lose their disks while the other nodes have no listener at which they could be
+/// discovered.
+pub fn detect_recreated_cluster(image: &Image, responses: &[(String, Option<DiscoveryInfo>)]) -> Option<String> {
+    let is_recreated = |info: &&DiscoveryInfo| info.cluster_created_ms.is_some_and(|ms| ms != image.created_ms());
+    let recreated: Vec<_> = responses_from_cluster(image.cluster_id(), responses).filter(is_recreated).collect();
+    let voters = || image.quorum().filter(|member| member.role == QuorumMember::VOTER);
+    let is_replaced = |voter: &&QuorumMember| {
+        recreated.iter().any(|info| (&info.address.0, u32::from(info.address.1)) == (&voter.host, voter.port))
+    };
+    (2 * voters().filter(is_replaced).count() > voters().count()).then(|| {
+        "the controllers have lost their data and created a new cluster with the same ID. This node may have the only \
+         copy of the metadata, so do not delete its data. Stop the controllers, and see `chronik cluster recover` in \
+         the recovery guide"
+            .to_owned()
+    })
 }
 
 /// Returns the highest end offset that, according to a peer, this member's log has reached. If the log is shorter, the
@@ -391,6 +415,7 @@ mod tests {
             is_copy: false,
             supported_level: 1,
             cluster_level: 0,
+            cluster_created_ms: None,
             is_broker_only: false,
         }
     }

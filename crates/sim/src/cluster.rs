@@ -32,6 +32,8 @@ use crate::watchdog::{DEFAULT_STEP_TIMEOUT, Watchdog};
 
 /// The port on which every simulated broker listens for Kafka clients.
 pub const PORT: u16 = 9092;
+/// The key under which a node's settings can contain a cluster ID, like the variable of the same name.
+pub const CLUSTER_ID: &str = "CLUSTER_ID";
 /// The maximum offset of a broker's clocks from true time, in milliseconds. It must stay below one hour, because
 /// brokers reject records with timestamps further in the future.
 const MAX_CLOCK_SKEW_MS: u64 = 30 * 60 * 1000;
@@ -418,7 +420,9 @@ impl Cluster {
 /// Runs a broker process: starts the broker, waits for a stop request or a fatal error, and shuts it down.
 async fn run_broker(node: Node, env: Env, settings: Vec<(String, String)>, level: Option<u32>, trace: Trace) {
     let name = node.machine.name().to_owned();
+    let (cluster_id, settings): (Vec<_>, Vec<_>) = settings.into_iter().partition(|(key, _)| key == CLUSTER_ID);
     let (settings, mut config) = settings::resolve(&settings);
+    config.cluster_id = cluster_id.into_iter().next().map(|(_, id)| id);
     config.supported_feature_level = level;
     match Broker::start(env, Arc::new(NoLoggers), settings, config).await {
         Ok(broker) => {

@@ -80,6 +80,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         is_copy: false,
         supported_level: 1,
         cluster_level: 0,
+        cluster_created_ms: None,
         is_broker_only: false,
     };
     let other_seeds =

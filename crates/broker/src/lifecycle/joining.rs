@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
 use crate::directory::DataDir;
-use crate::error::StartError;
+use crate::error::{StartError, with_rejoin_instructions};
 use crate::peers::Peers;
 
 /// How often this node asks its peers for their identity and cluster state while it waits to join or form a cluster.
@@ -86,8 +86,8 @@ impl JoiningNode {
         let needed = Feature::NodeRoles.level();
         if needs_feature && (1..needed).contains(&level) {
             return Err(StartError::Cluster(format!(
-                "this node's process.roles needs feature level {needed}, but the cluster has level {level}; finish \
-                 the upgrade of all nodes before you separate brokers and controllers"
+                "this node's process.roles needs feature level {needed}, but the cluster has level {level}; use \
+                 process.roles=broker,controller until all nodes have been upgraded"
             )));
         }
         Ok(())
@@ -108,6 +108,7 @@ impl JoiningNode {
             is_copy: false,
             supported_level: self.supported_level,
             cluster_level: 0,
+            cluster_created_ms: None,
             is_broker_only: self.roles == Roles::BrokerOnly,
         }
     }
@@ -118,7 +119,7 @@ impl JoiningNode {
     /// # Errors
     ///
     /// Returns the reason why this node must stop if another member has newer metadata in which this node is no longer
-    /// a member.
+    /// a member, or if the voters have created a new cluster.
     pub(crate) async fn is_isolated(
         &self,
         image: &Image,
@@ -127,7 +128,10 @@ impl JoiningNode {
     ) -> Result<bool, String> {
         let Some(own_member) = self.member(image) else { return Ok(false) };
         let responses = peers.discover(&member_addresses(image)).await;
-        membership::detect_removal(own_member.member_id, image, &responses)
+        let removal =
+            || membership::detect_removal(own_member.member_id, image, &responses).map(with_rejoin_instructions);
+        membership::detect_recreated_cluster(image, &responses)
+            .or_else(removal)
             .map_or(Ok(membership::is_isolated(image, controller, &responses)), Err)
     }
 
@@ -185,8 +189,9 @@ pub(crate) async fn resolve_membership(
         node.check_roles(opened.image().feature_level())?;
         if member.role == QuorumMember::VOTER && node.address.port == 0 {
             return Err(StartError::Cluster(
-                "this node is a voter of the metadata quorum, so it needs its controller listener. Start it with that \
-                 listener, and remove the listener after `chronik node list` shows the node as an observer"
+                "this node is a voter of the metadata quorum, so it needs its controller listener. Start it with a \
+                 listener that is named in controller.listener.names. You can remove the listener after a controller \
+                 has replaced it and `chronik node list` shows this node as an observer"
                     .to_owned(),
             ));
         }
@@ -258,6 +263,9 @@ async fn resume_membership(
     let all: Vec<_> = all.into_iter().collect();
     let responses = peers.discover(&all).await;
     if let Some(reason) = membership::detect_copied_directory(&own_info, &responses) {
+        return Err(StartError::Cluster(reason));
+    }
+    if let Some(reason) = membership::detect_recreated_cluster(image, &responses) {
         return Err(StartError::Cluster(reason));
     }
     let log_end = membership::min_log_end(&own_info, &responses);

@@ -19,6 +19,7 @@ use tracing::{error, info, warn};
 
 use super::joining::{JoiningNode, member_addresses};
 use crate::directory::DataDir;
+use crate::error::with_rejoin_instructions;
 use crate::partitions::Partitions;
 use crate::peers::Peers;
 use crate::reconciler::Reconciler;
@@ -156,7 +157,7 @@ impl BrokerLifecycle {
         // If the broker is already shutting down, its removal from the cluster is not treated as a fatal error, so that
         // the shutdown finishes cleanly.
         if let Some(reason) = reason.filter(|_| !self.is_shutting_down()) {
-            self.raise_fatal_error(reason);
+            self.raise_fatal_error(with_rejoin_instructions(reason));
         }
     }
 
@@ -233,6 +234,12 @@ impl BrokerLifecycle {
         match response {
             Some(Ok(_)) if self.state.get().session == Session::FencedForDisk => HEARTBEAT_RETRY_INTERVAL,
             Some(Ok(HeartbeatResponse { is_fenced: false, .. })) => self.heartbeat_interval,
+            Some(Err(_))
+                if let Err(reason) = self.node.is_isolated(&self.controller.image(), None, &self.peers).await =>
+            {
+                self.raise_fatal_error(reason);
+                self.heartbeat_interval
+            }
             Some(Err(error)) => {
                 error!(
                     "the controller rejected this broker's heartbeat because its registration is no longer valid; \
@@ -282,7 +289,7 @@ impl BrokerLifecycle {
                 "this node's metadata has diverged from the majority of nodes: the hashes of their metadata at the \
                  same offset differ (local fingerprint: {local}; majority: {majority})"
             );
-            self.raise_fatal_error(reason);
+            self.raise_fatal_error(with_rejoin_instructions(reason));
         }
         Some(response)
     }

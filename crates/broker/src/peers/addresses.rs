@@ -86,6 +86,7 @@ mod tests {
             is_copy: false,
             supported_level: 1,
             cluster_level: 0,
+            cluster_created_ms: None,
             is_broker_only: false,
         });
         let mut host_at = |offset, host: &str| {

@@ -348,8 +348,10 @@ impl Peers {
         // A node that has lost entries does not vote, so forced recovery must not count it toward a majority.
         let intact_log = self.log.load_full().filter(|log| !log.has_lost_entries());
         let quorum = intact_log.and_then(|log| QuorumView::from_image(&log.image(), info.directory_id));
-        let cluster_level = self.log.load_full().map_or(0, |log| log.image().feature_level());
-        Some(DiscoveryInfo { controller, quorum, cluster_level, ..info })
+        let image = self.log.load_full().map(|log| log.image()).filter(|image| image.cluster_id().is_some());
+        let cluster_level = image.as_ref().map_or(0, |image| image.feature_level());
+        let cluster_created_ms = image.map(|image| image.created_ms());
+        Some(DiscoveryInfo { controller, quorum, cluster_level, cluster_created_ms, ..info })
     }
 
     /// Returns this node's cluster ID, or an empty string if the node does not belong to a cluster yet.

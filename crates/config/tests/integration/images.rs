@@ -47,6 +47,7 @@ fn isolated_layout_resolves_to_controllers_and_brokers() {
     for (variables, expected) in [
         (&[controller, for_clients][..], "must have no other listener"),
         (&[broker, for_clients], "lists the controllers"),
+        (&[controller, for_nodes, ("KAFKA_LISTENER_NAME_CONTROLLER2_SSL_CLIENT_AUTH", "required")], "controller2"),
         (&[for_nodes], "or set process.roles=controller"),
     ] {
         let error = resolve(variables).expect_err("invalid");

@@ -4,7 +4,7 @@ use chronik_protocol::types::BrokerId;
 
 use super::EntryBuilder;
 use crate::error::{RegisterBrokerError, UnregisterBrokerError};
-use crate::image::{Broker, Configs, Image, has_drain};
+use crate::image::{Broker, Configs, DRAIN_CONFIG, Image, RESOURCE_BROKER, has_drain};
 use crate::record::{self, Record};
 use crate::request::{ConfigResource, RegisterBroker, RegisteredBroker, UnregisterBroker};
 
@@ -60,7 +60,14 @@ impl EntryBuilder<'_> {
             }
             _ => (self.offset.0, !is_local, self.offset),
         };
-        self.try_add(vec![Record::RegisterBroker(record::RegisterBroker {
+        // A broker is drained to become a dedicated controller. The drain must end, or the node could never vote.
+        let ends_drain =
+            request.is_controller_only && existing.is_some_and(|old| old.is_drained && !old.is_controller_only);
+        let undrain = ends_drain.then(|| {
+            let (resource_name, key) = (request.broker_id.to_string(), DRAIN_CONFIG.to_owned());
+            Record::Config(record::Config { resource_type: RESOURCE_BROKER, resource_name, key, value: None })
+        });
+        let registration = Record::RegisterBroker(record::RegisterBroker {
             broker_id: request.broker_id.0,
             broker_epoch,
             incarnation_id: request.incarnation_id.into(),
@@ -70,7 +77,8 @@ impl EntryBuilder<'_> {
             registered_ms: self.now_ms,
             state_change_offset: state_change_offset.0,
             is_controller_only: request.is_controller_only,
-        })])?;
+        });
+        self.try_add([registration].into_iter().chain(undrain).collect())?;
         Ok(RegisteredBroker { broker_epoch })
     }
 

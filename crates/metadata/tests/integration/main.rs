@@ -18,6 +18,7 @@ mod reassignments;
 mod records;
 mod removal;
 mod replacements;
+mod roles;
 mod scram;
 mod sessions;
 mod snapshots;

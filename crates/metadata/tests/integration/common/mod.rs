@@ -48,7 +48,7 @@ pub fn heartbeat(broker_id: impl Into<BrokerId>) -> impl Fn(&Image) -> BrokerHea
     let broker_id = broker_id.into();
     move |image| BrokerHeartbeat {
         broker_id,
-        broker_epoch: image.broker(broker_id).map_or(-1, |broker| broker.epoch),
+        broker_epoch: image.node(broker_id).map_or(-1, |broker| broker.epoch),
         metadata_offset: image.offset(),
         want_fence: false,
         want_shut_down: false,

@@ -8,7 +8,7 @@ use chronik_metadata::record::QuorumMember;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::{DescribeClusterRequest, MetadataRequest};
 use chronik_protocol::types::PartitionId;
-use chronik_sim::cluster::{Options, name, node_id};
+use chronik_sim::cluster::{CLUSTER_ID, Cluster, Options, name, node_id};
 use chronik_sim::script::{Brokers, simulate};
 use tokio::time::{Duration, sleep, timeout};
 
@@ -156,8 +156,32 @@ fn single_controller_and_single_broker_restart() {
     });
 }
 
+#[test]
+fn broker_stops_if_its_only_controller_creates_a_new_cluster() {
+    run(1, 1, &[CONTROLLER, BROKER], async |brokers| {
+        create_replicated_topic(&brokers, &[1]).await;
+        let cluster_id = brokers.with_cluster(|cluster| cluster.controllers()()[0].image()).await;
+        let cluster_id = cluster_id.cluster_id().expect("the cluster has an ID").to_owned();
+        let replace = move |cluster: &mut Cluster| {
+            cluster.crash(0, CrashMode::KeepNone);
+            (0..2).for_each(|node| cluster.set_checked(node, false));
+            cluster.replace_disk(0, SimDisk::new(1));
+            cluster.set_node_settings(0, &[CONTROLLER, &[(CLUSTER_ID, &*cluster_id)]].concat());
+            cluster.start(0);
+        };
+        brokers.with_cluster(replace).await;
+        let stops = async { while !brokers.with_cluster(|cluster| cluster.has_stopped(1)).await {} };
+        wait_for(&brokers, "the broker stops", stops).await;
+        let error = restart_as(&brokers, 1, BROKER.to_vec()).await.unwrap_err();
+        assert!(error.contains("created a new cluster with the same ID"), "{error}");
+    });
+}
+
 async fn restart_as(brokers: &Brokers, node: usize, settings: Vec<(&'static str, &'static str)>) -> Result<(), String> {
-    if brokers.with_cluster(move |cluster| cluster.start_result(node)).await == Some(Ok(())) {
+    if brokers
+        .with_cluster(move |cluster| cluster.start_result(node) == Some(Ok(())) && !cluster.has_stopped(node))
+        .await
+    {
         brokers.stop(node).await;
     }
     brokers.with_cluster(move |cluster| cluster.crash(node, CrashMode::Process)).await;
