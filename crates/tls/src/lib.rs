@@ -37,12 +37,14 @@ mod subject;
 #[cfg(test)]
 mod tests;
 mod trust;
+mod validity;
 mod version_1;
 
 pub use authority::{AuthorityError, CertificateAuthority, IssuedCertificate, certificate_hosts, valid_since};
 pub use client::{ClientTls, Connector, NODE_ALPN};
 pub use server::{AcceptedClient, ClientChain, HandshakeError, TlsServer, linger};
 pub use store::TlsError;
+pub use validity::CertificateValidity;
 
 use std::sync::Arc;
 

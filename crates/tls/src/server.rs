@@ -17,6 +17,7 @@ use crate::store::{self, TlsError};
 use crate::stream::SecureStream;
 use crate::subject::subject;
 use crate::trust::ClientVerifier;
+use crate::validity::{self, CertificateValidity};
 
 /// The TLS state of one listener, built from its settings and store contents. Use [`TlsServer::reload_if_changed`] to
 /// pick up changes to either.
@@ -26,6 +27,7 @@ pub struct TlsServer {
     acceptor: TlsAcceptor,
     /// The client certificate verifier, or `None` if the listener does not request client certificates.
     client_verifier: Option<Arc<ClientVerifier>>,
+    certificates: Vec<CertificateValidity>,
 }
 
 #[derive(PartialEq, Eq)]
@@ -113,13 +115,20 @@ impl TlsServer {
 
     fn build(config: &TlsConfig, files: StoreBytes) -> Result<Self, TlsError> {
         let identity = store::identity(&config.keystore, &files.keystore)?;
+        let truststore = config.truststore.as_ref().zip(files.truststore.as_deref());
+        let trusted = truststore.map(|(store, bytes)| store::trusted(store, bytes));
+        let mut certificates = validity::of_store("keystore", &identity.chain);
+        // The truststore is reported even without client authentication, because connections to other nodes use it.
+        if let Some(Ok(trusted)) = &trusted {
+            certificates.extend(validity::of_store("truststore", trusted.certificates()));
+        }
         let provider = crate::provider(&config.cipher_suites);
         let cert_resolver = identity.into_cert_resolver(&provider)?;
         let builder = ServerConfig::builder_with_provider(provider.clone());
         let builder = builder.with_protocol_versions(&crate::versions(config.versions))?;
-        let client_verifier = match config.truststore.as_ref().zip(files.truststore.as_deref()) {
-            Some((store, bytes)) if config.client_auth != ClientAuth::None => {
-                Some(Arc::new(ClientVerifier::new(store::trusted(store, bytes)?, config.client_auth, provider)?))
+        let client_verifier = match trusted {
+            Some(trusted) if config.client_auth != ClientAuth::None => {
+                Some(Arc::new(ClientVerifier::new(trusted?, config.client_auth, provider)?))
             }
             _ => None,
         };
@@ -128,7 +137,13 @@ impl TlsServer {
             None => builder.with_no_client_auth(),
         };
         let server = builder.with_cert_resolver(cert_resolver);
-        Ok(TlsServer { config: config.clone(), files, acceptor: TlsAcceptor::from(Arc::new(server)), client_verifier })
+        let acceptor = TlsAcceptor::from(Arc::new(server));
+        Ok(TlsServer { config: config.clone(), files, acceptor, client_verifier, certificates })
+    }
+
+    /// Returns the certificates of the keystore's chain, followed by those of the truststore.
+    pub fn certificates(&self) -> &[CertificateValidity] {
+        &self.certificates
     }
 
     /// Performs the TLS handshake with a client. There is no timeout, so the caller must apply one.

@@ -66,6 +66,11 @@ impl TrustedCertificates {
         })
     }
 
+    /// Returns all certificates of the truststore. It is empty if the system's roots are used.
+    pub(crate) fn certificates(&self) -> &[CertificateDer<'static>] {
+        &self.directly_trusted
+    }
+
     /// Loads the operating system's trusted root certificates.
     pub(crate) fn from_system() -> Self {
         let mut roots = RootCertStore::empty();
