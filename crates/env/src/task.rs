@@ -75,6 +75,10 @@ pub struct Usage {
     pub cpu_seconds: f64,
     /// The number of open file descriptors.
     pub open_files: u64,
+    /// The bytes that the process has read from and written to storage devices, if the kernel accounts for them.
+    pub disk_bytes: Option<(u64, u64)>,
+    /// The average time for which a worker thread has been running tasks, in seconds.
+    pub worker_busy_seconds: f64,
 }
 
 /// Runs `work` on [`Pool::Blocking`]. See [`blocking_on`].

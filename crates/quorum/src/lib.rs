@@ -53,7 +53,7 @@ pub use log::local::{LocalLog, LocalOptions, OpenError, OpenedLog};
 pub use log::{
     BarrierError, LeaderInfo, MemberProgress, MetadataLog, NotCommitted, Proposal, ProposeError, TransferError,
 };
-pub use metrics::{ElectionCounts, ForwardStats, Latency, QuorumMetrics};
+pub use metrics::{ElectionCounts, ForwardStats, Latency, MessageCounts, QuorumMetrics};
 
 use std::sync::Arc;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use chronik_consensus::{MemberId, WriteBatch};
 use chronik_env::sync_timer::SyncTimer;
 use chronik_protocol::types::{BrokerId, LeaderEpoch};
 use parking_lot::{Mutex, MutexGuard};
@@ -40,6 +41,16 @@ pub struct QuorumMetrics {
     pub unanswered_heartbeats: AtomicU64,
     /// The timer for the writes and fsyncs of this node's metadata log.
     pub flushes: SyncTimer,
+    /// The number of entries that this node has appended to the metadata log as its leader.
+    pub appended_entries: AtomicU64,
+    /// The number of entries that this node has received from a leader and appended to the metadata log.
+    pub replicated_entries: AtomicU64,
+    /// The Raft messages that this node has sent.
+    pub sent: MessageCounts,
+    /// The Raft messages that this node has received.
+    pub received: MessageCounts,
+    /// The quorum member that this node has voted for in the current epoch, if any.
+    pub voted_for: Mutex<Option<MemberId>>,
     leadership: Mutex<LeaderHistory>,
     forwarded: Mutex<BTreeMap<(Lane, &'static str), ForwardStats>>,
 }
@@ -57,6 +68,22 @@ pub struct ElectionCounts {
     pub sole_voter: AtomicU64,
     /// Resignations of this node because it lost contact with a majority of voters.
     pub lost_majority: AtomicU64,
+}
+
+/// The totals of the Raft messages in one direction.
+#[derive(Debug, Default)]
+pub struct MessageCounts {
+    /// The number of messages.
+    pub messages: AtomicU64,
+    /// The size of the messages in bytes, without framing.
+    pub bytes: AtomicU64,
+}
+
+impl MessageCounts {
+    pub(crate) fn record(&self, message: &[u8]) {
+        self.messages.fetch_add(1, Ordering::Relaxed);
+        self.bytes.fetch_add(message.len() as u64, Ordering::Relaxed);
+    }
 }
 
 #[derive(Debug, Default)]
@@ -88,6 +115,15 @@ impl QuorumMetrics {
         if history.epoch.replace(epoch) != Some(epoch) {
             self.new_leaders.fetch_add(1, Ordering::Relaxed);
             leaderless_since.iter().for_each(|since| self.election_latency.observe(since.elapsed()));
+        }
+    }
+
+    /// Records a write of the Raft engine. `is_leader` is whether this node leads the quorum.
+    pub(crate) fn record_write(&self, write: &WriteBatch, is_leader: bool) {
+        let entries = if is_leader { &self.appended_entries } else { &self.replicated_entries };
+        entries.fetch_add(write.entries.len() as u64, Ordering::Relaxed);
+        if let Some(vote) = write.vote {
+            *self.voted_for.lock() = vote.voted_for;
         }
     }
 

@@ -145,7 +145,8 @@ impl Tasks for RealTasks {
     }
 
     fn usage(&self) -> Option<Usage> {
-        usage::current()
+        let busy = self.workers.iter().map(|worker| worker.metrics().worker_total_busy_duration(0).as_secs_f64());
+        usage::current(busy.sum::<f64>() / self.workers.len() as f64)
     }
 }
 

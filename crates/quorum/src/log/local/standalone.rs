@@ -3,6 +3,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use chronik_consensus::{MemberId, RestoredState};
@@ -206,6 +207,7 @@ impl StandaloneWriter {
         if committed == 0 {
             return;
         }
+        self.cx.published.metrics().appended_entries.fetch_add(committed as u64, Ordering::Relaxed);
         self.cx.since_snapshot.entries += committed as u64;
         self.cx.since_snapshot.bytes += bytes;
         let image = if committed == proposal.entries.len() {

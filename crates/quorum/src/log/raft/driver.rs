@@ -125,6 +125,7 @@ impl Driver {
                 header.is_ok_and(|header| (header.last_offset, header.epoch) == (received.offset, received.epoch))
             },
         };
+        *published.metrics().voted_for.lock() = restored.vote.voted_for;
         let engine = Engine::new(engine_options, restored, env.random.next_u64());
         let fingerprints = Fingerprints::new(&published.image());
         // ReadIndex request IDs start at a random value, because responses to requests from before a restart may still
@@ -238,14 +239,7 @@ impl Driver {
             // The log has failed, so the command is dropped. The closed reply channel tells the caller that this node
             // has no usable leader.
             _ if self.cx.published.has_failed() => {}
-            LogCommand::Receive(message) => match self.engine.receive(&message) {
-                Ok(()) => {}
-                Err(MessageError::LostAcknowledgedEntries { log_end }) => {
-                    self.cx.published.set_lost_log_end(log_end);
-                    self.fail(&MessageError::LostAcknowledgedEntries { log_end }.to_string());
-                }
-                Err(error) => tracing::warn!(%error, "ignoring an invalid Raft message"),
-            },
+            LogCommand::Receive(message) => self.receive(&message),
             LogCommand::SnapshotSent { to, is_sent } => self.engine.on_snapshot_sent(to, is_sent),
             LogCommand::Read(reply) => {
                 self.last_read = self.last_read.wrapping_add(1);
@@ -257,6 +251,18 @@ impl Driver {
             }
             LogCommand::Fail(reason) => self.fail(&reason),
             LogCommand::Close(done) => drop(done),
+        }
+    }
+
+    fn receive(&mut self, message: &[u8]) {
+        self.cx.published.metrics().received.record(message);
+        match self.engine.receive(message) {
+            Ok(()) => {}
+            Err(MessageError::LostAcknowledgedEntries { log_end }) => {
+                self.cx.published.set_lost_log_end(log_end);
+                self.fail(&MessageError::LostAcknowledgedEntries { log_end }.to_string());
+            }
+            Err(error) => tracing::warn!(%error, "ignoring an invalid Raft message"),
         }
     }
 
@@ -364,6 +370,8 @@ impl Driver {
         }
         let effects = self.engine.effects();
         self.send(effects.messages);
+        let is_leader = self.engine.leadership().leader == Some(self.membership.member_id);
+        effects.writes.iter().for_each(|write| self.cx.published.metrics().record_write(write, is_leader));
         self.writes.extend(effects.writes);
         self.committed.extend(effects.committed);
         for (id, offset) in effects.reads {
@@ -400,6 +408,7 @@ impl Driver {
         }
         let image = self.cx.published.image();
         for message in messages {
+            self.cx.published.metrics().sent.record(&message.bytes);
             self.membership.peers.send(self.membership.find(&image, message.to), message);
         }
     }
