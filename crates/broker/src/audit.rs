@@ -18,12 +18,12 @@ use chronik_env::clock::Clock;
 use chronik_env::log_limiter::LogLimiter;
 use chronik_security::Principal;
 use parking_lot::Mutex;
-use prometheus_client::metrics::counter::Counter;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+use crate::counter::Counter;
 use crate::origin::Origin;
 use crate::settings::LiveSettings;
 

@@ -10,8 +10,8 @@ use chronik_env::clock::Clock;
 use chronik_env::log_limiter::LogLimiter;
 use chronik_security::Principal;
 use parking_lot::Mutex;
-use prometheus_client::metrics::counter::Counter;
 
+use crate::counter::Counter;
 use crate::log_limit::log_limited;
 use crate::origin::{Origin, host_key};
 

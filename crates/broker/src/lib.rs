@@ -106,6 +106,8 @@ mod stop;
 
 mod log_limit;
 
+mod counter;
+
 pub use directory::{DataDirError, Identity};
 pub use error::StartError;
 pub use settings::{LogLevel, Loggers, NoLoggers, ROOT_LOGGER};

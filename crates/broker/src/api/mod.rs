@@ -131,9 +131,10 @@ impl ApiCall {
                 metrics.record_errors(api_key, response.borrow_mut());
                 frame(api_key, api_version, correlation_id, &response, files)
             }
-            Outcome::NoResponse => {
+            Outcome::Unsent(mut response, close_reason) => {
                 self.context(&()).charge_time();
-                Reply::NoResponse
+                metrics.record_errors(api_key, response.borrow_mut());
+                close_reason.map_or(Reply::NoResponse, Reply::Close)
             }
             Outcome::Close(reason) => Reply::Close(reason),
         }

@@ -203,7 +203,8 @@ pub(crate) fn authorize<R: Handler>(
 pub(crate) enum Outcome<B> {
     /// A response, with the file ranges that fill its placeholders for record data, in order.
     Response(B, VecDeque<FileSlice>),
-    NoResponse,
+    /// A response that the client does not expect, and the reason for closing the connection if it has an error.
+    Unsent(B, Option<String>),
     /// The reason for closing the connection.
     Close(String),
 }

@@ -1,7 +1,8 @@
-//! A writer for the Prometheus and OpenMetrics text formats. It is used for metrics that are not kept in a
-//! `prometheus_client` registry, and for metrics whose names must match those of other exporters.
+//! A writer for the Prometheus and OpenMetrics text formats. Every metric is written through it (decision 0057).
 
 use std::fmt::{Display, Write as _};
+
+use crate::metrics::Histogram;
 
 /// The text exposition format that a scraper requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,9 +34,10 @@ impl Format {
 pub(super) enum MetricType {
     Counter,
     Gauge,
+    Histogram,
     Summary,
-    /// An untyped metric. Used for gauges whose externally defined name ends in `_sum`, a suffix that is reserved for
-    /// summaries and histograms.
+    /// An untyped metric. Used for gauges whose externally defined name ends in `_sum` or `_count`, which are reserved
+    /// for summaries and histograms.
     Unknown,
 }
 
@@ -56,6 +58,7 @@ impl Exposition {
         let (type_name, total) = match kind {
             MetricType::Counter => ("counter", "_total"),
             MetricType::Gauge => ("gauge", ""),
+            MetricType::Histogram => ("histogram", ""),
             MetricType::Summary => ("summary", ""),
             MetricType::Unknown if self.format == Format::OpenMetrics => ("unknown", ""),
             MetricType::Unknown => ("untyped", ""),
@@ -65,6 +68,16 @@ impl Exposition {
         // Writing to a `String` cannot fail, so the result is ignored here and below.
         let _ = writeln!(self.text, "# HELP {head} {help}.\n# TYPE {head} {type_name}");
         self
+    }
+
+    /// Writes a family that consists of one gauge without labels.
+    pub(super) fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
+        self.family(name, MetricType::Gauge, help).sample(&[], value);
+    }
+
+    /// Writes a family that consists of one counter without labels.
+    pub(super) fn counter(&mut self, name: &str, help: &str, value: u64) {
+        self.family(name, MetricType::Counter, help).sample(&[], value);
     }
 
     pub(super) fn sample(&mut self, labels: &[(&str, &dyn Display)], value: impl Display) -> &mut Self {
@@ -88,19 +101,17 @@ impl Exposition {
         self
     }
 
-    /// Appends text encoded by `prometheus_client`, without its `# EOF` line and, in the Prometheus format, without its
-    /// `# UNIT` lines.
-    pub(super) fn append(&mut self, open_metrics: &str) {
-        for line in open_metrics.lines() {
-            let kept = match self.format {
-                Format::OpenMetrics => line != "# EOF",
-                Format::Plain => line != "# EOF" && !line.starts_with("# UNIT "),
-            };
-            if kept {
-                self.text.push_str(line);
-                self.text.push('\n');
-            }
+    /// Writes the buckets, the sum and the count of one histogram, in seconds.
+    pub(super) fn histogram(&mut self, labels: &[(&str, &dyn Display)], histogram: &Histogram) {
+        // The count is taken from the last bucket, because the two must be equal despite concurrent observations.
+        let mut count = 0;
+        for (bound, cumulative) in histogram.cumulative_counts() {
+            let bound = bound.as_ref().map_or(&"+Inf" as &dyn Display, |seconds| seconds);
+            self.sample_with_suffix("_bucket", &[labels, &[("le", bound)]].concat(), cumulative);
+            count = cumulative;
         }
+        self.sample_with_suffix("_sum", labels, histogram.sum().as_secs_f64());
+        self.sample_with_suffix("_count", labels, count);
     }
 
     pub(super) fn finish(mut self) -> String {
@@ -109,26 +120,6 @@ impl Exposition {
         }
         self.text
     }
-}
-
-/// Appends `_total` to counter names in `HELP` and `TYPE` lines, which converts them from OpenMetrics to the Prometheus
-/// text format.
-pub(super) fn with_plain_counters(open_metrics: &str) -> String {
-    let counters: Vec<&str> =
-        open_metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter")).collect();
-    let mut text = String::with_capacity(open_metrics.len());
-    for line in open_metrics.lines() {
-        let head = ["# HELP ", "# TYPE "].iter().find_map(|head| Some((*head, line.strip_prefix(head)?)));
-        match head.and_then(|(head, rest)| Some((head, rest.split_once(' ')?))) {
-            Some((head, (name, rest))) if counters.contains(&name) => {
-                let _ = writeln!(text, "{head}{name}_total {rest}");
-            }
-            _ => {
-                let _ = writeln!(text, "{line}");
-            }
-        }
-    }
-    text
 }
 
 /// A writer that escapes backslashes, quotes and newlines in a label value.
@@ -165,18 +156,6 @@ mod tests {
             let eof = if format == Format::OpenMetrics { "# EOF\n" } else { "" };
             assert_eq!(text.finish(), expected + eof);
         }
-    }
-
-    #[test]
-    fn openmetrics_text_is_converted_to_prometheus_format() {
-        let library =
-            "# HELP a_b Bs.\n# TYPE a_b counter\n# UNIT a_b b\na_b_total 1\n# HELP g Gs.\n# TYPE g gauge\ng 2\n# EOF\n";
-        let mut text = Exposition::new(Format::Plain);
-        text.append(&with_plain_counters(library));
-        assert_eq!(
-            text.finish(),
-            "# HELP a_b_total Bs.\n# TYPE a_b_total counter\na_b_total 1\n# HELP g Gs.\n# TYPE g gauge\ng 2\n"
-        );
     }
 
     #[test]

@@ -1,10 +1,13 @@
 //! The HTTP server for health checks (`/livez`, `/readyz`, `/safe-to-stop`) and Prometheus metrics (`/metrics`).
 
 mod caller;
+mod cluster;
 mod exposition;
 mod health;
-mod kafka;
+mod node;
+mod partitions;
 mod quorum;
+mod requests;
 mod scrape;
 mod server;
 mod snapshot;
@@ -32,14 +35,15 @@ use crate::directory::DataDir;
 use crate::groups::Groups;
 use crate::handlers::data::FetchSessions;
 use crate::metrics::Metrics;
-use crate::network::{Connections, Network};
+use crate::network::{Connections, Network, TlsListeners};
 use crate::partitions::Partitions;
 use crate::reconciler::Reconciler;
 use crate::settings::LiveSettings;
 use crate::state::SharedState;
 
-/// The time limit for collecting metrics, after which `/metrics` returns 503.
-const SCRAPE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time limit for collecting the metrics that depend on the disk, after which `/metrics` responds without them. It
+/// is half of Prometheus's default scrape timeout.
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The broker components that the HTTP endpoints report on.
 pub(crate) struct MonitoredBroker {
@@ -52,6 +56,7 @@ pub(crate) struct MonitoredBroker {
     pub(crate) groups: Arc<Groups>,
     pub(crate) fetch_sessions: Arc<FetchSessions>,
     pub(crate) connections: Arc<Connections>,
+    pub(crate) tls: Arc<TlsListeners>,
     pub(crate) requests: Arc<RequestMemory>,
     pub(crate) responses: Arc<ResponseMemory>,
     pub(crate) metrics: Arc<Metrics>,
@@ -151,9 +156,11 @@ async fn metrics(
         };
         task::blocking(&*broker.env.tasks, work).await
     };
-    match tokio::time::timeout(SCRAPE_TIMEOUT, collect).await {
-        Ok(Some(text)) => ([(header::CONTENT_TYPE, format.content_type())], text).into_response(),
-        Ok(None) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
-        Err(_) => (StatusCode::SERVICE_UNAVAILABLE, "timed out collecting metrics\n").into_response(),
-    }
+    let text = match tokio::time::timeout(SCRAPE_TIMEOUT, collect).await {
+        Ok(Some(text)) => text,
+        Ok(None) => return StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+        // A failed scrape would hide the metrics that report the stalled disk.
+        Err(_) => scrape::render_without_disk(broker, format),
+    };
+    ([(header::CONTENT_TYPE, format.content_type())], text).into_response()
 }

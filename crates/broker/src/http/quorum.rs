@@ -10,21 +10,25 @@ use chronik_metadata::record::QuorumMember;
 use chronik_protocol::types::{BrokerId, Offset};
 use chronik_quorum::{Lane, LeaderInfo, MetadataLog, QuorumMetrics};
 
-use super::MonitoredBroker;
 use super::exposition::{Exposition, MetricType};
-use super::snapshot::Snapshot;
+use super::scrape::Scrape;
 
-pub(super) fn render(text: &mut Exposition, broker: &MonitoredBroker, snapshot: &Snapshot) {
-    let (log, image) = (&**broker.controller.log(), &*snapshot.image);
-    write_raft_metrics(text, log, image, snapshot.node_id);
-    write_controller_metrics(text, log, image);
+pub(super) fn write(text: &mut Exposition, scrape: &Scrape<'_>) {
+    let Scrape { broker, image, node_id, .. } = scrape;
+    let log = &**broker.controller.log();
+    write_raft_metrics(text, log, image, *node_id);
+    write_raft_traffic(text, scrape, log.metrics());
+    write_controller_metrics(text, scrape, log);
     // The task that applies metadata changes reports `Offset::MAX` as its applied offset during shutdown, so cap the
     // value at the metadata image's offset.
-    let applied = broker.reconciler.applied_offset().min(image.offset());
-    let name = "kafka_server_brokermetadatametrics_last_applied_record_offset";
-    text.family(name, MetricType::Gauge, "Offset of the last metadata record that this broker has applied")
-        .sample(&[], applied);
-    write_member_metrics(text, log, image, snapshot.node_id);
+    text.gauge(
+        "kafka_server_brokermetadatametrics_last_applied_record_offset",
+        "Offset of the last metadata record that this broker has applied",
+        broker.reconciler.applied_offset().min(image.offset()),
+    );
+    if scrape.is_controller {
+        write_member_metrics(text, log, image, *node_id);
+    }
     write_counters(text, log.metrics());
 }
 
@@ -37,19 +41,17 @@ fn write_raft_metrics(text: &mut Exposition, log: &dyn MetadataLog, image: &Imag
         "Role of this node in the metadata quorum, given by the current_state label (always 1)",
     )
     .sample(&[("current_state", &state(leader, image, node_id))], 1);
-    // A standalone node is the only voter but has no quorum member record.
-    let voters = with_role(image, QuorumMember::VOTER).count().max(1) as i64;
-    let observers = with_role(image, QuorumMember::OBSERVER).count() as i64;
+    let voted_for = *log.metrics().voted_for.lock();
+    let vote = image.quorum().find(|member| Some(member.member_id) == voted_for).map_or(-1, |member| member.node_id);
     let gauges = [
         ("current_leader", "Node ID of the metadata quorum leader, or -1 if unknown", current_leader.0.into()),
+        ("current_vote", "Node ID that this node voted for in the current epoch, or -1 if it has not", vote.into()),
         ("current_epoch", "Current leader epoch of the metadata quorum", leader.epoch.0.into()),
         ("high_watermark", "High watermark of the metadata log (last committed offset plus 1)", image.offset().0 + 1),
         ("log_end_offset", "Log end offset of the metadata log on this node", log.reader().log_end_offset().0),
-        ("number_of_voters", "Number of voters in the metadata quorum", voters),
-        ("number_of_observers", "Number of observers, which replicate the metadata log but do not vote", observers),
     ];
     for (name, help, value) in gauges {
-        text.family(&format!("kafka_server_raftmetrics_{name}"), MetricType::Gauge, help).sample(&[], value);
+        text.gauge(&format!("kafka_server_raftmetrics_{name}"), help, value);
     }
     let latencies = [
         ("commit", "to commit a metadata record proposed by this node", &log.metrics().commit_latency),
@@ -64,6 +66,31 @@ fn write_raft_metrics(text: &mut Exposition, log: &dyn MetadataLog, image: &Imag
                 text.sample(&[], duration.as_secs_f64() * 1e3);
             }
         }
+    }
+}
+
+/// Writes the Raft traffic. Chronik's Raft messages have no responses, so Kafka's requests and responses are the
+/// messages that this node has sent and received.
+fn write_raft_traffic(text: &mut Exposition, scrape: &Scrape<'_>, metrics: &QuorumMetrics) {
+    let (rates, now_ms) = (&scrape.broker.metrics, scrape.broker.env.clock.monotonic_ms());
+    text.gauge(
+        "kafka_server_raftmetrics_append_records_rate",
+        "Metadata records per second that this node recently appended as the quorum leader",
+        rates.metadata_append_rate.update(now_ms, metrics.appended_entries.load(Ordering::Relaxed) as f64),
+    );
+    text.gauge(
+        "kafka_server_raftmetrics_fetch_records_rate",
+        "Metadata records per second that this node recently received from the quorum leader",
+        rates.metadata_replication_rate.update(now_ms, metrics.replicated_entries.load(Ordering::Relaxed) as f64),
+    );
+    let counters = [
+        ("request", "Number of Raft messages sent", &metrics.sent.messages),
+        ("response", "Number of Raft messages received", &metrics.received.messages),
+        ("outgoing_byte", "Bytes of Raft messages sent", &metrics.sent.bytes),
+        ("incoming_byte", "Bytes of Raft messages received", &metrics.received.bytes),
+    ];
+    for (name, help, count) in counters {
+        text.counter(&format!("kafka_server_raftchannelmetrics_{name}"), help, count.load(Ordering::Relaxed));
     }
 }
 
@@ -83,14 +110,10 @@ fn with_role(image: &Image, role: i32) -> impl Iterator<Item = &QuorumMember> {
     image.quorum().filter(move |member| member.role == role)
 }
 
-fn write_controller_metrics(text: &mut Exposition, log: &dyn MetadataLog, image: &Image) {
-    let metrics = log.metrics();
+fn write_controller_metrics(text: &mut Exposition, scrape: &Scrape<'_>, log: &dyn MetadataLog) {
+    let (metrics, image) = (log.metrics(), &scrape.image);
     let gauges = [
-        (
-            "fencedbrokercount",
-            "Number of fenced brokers",
-            image.brokers().filter(|broker| broker.fenced).count() as i64,
-        ),
+        ("activecontrollercount", "1 if this node is the active controller, 0 otherwise", scrape.is_controller.into()),
         ("lastcommittedrecordoffset", "Offset of the last committed metadata record", image.offset().0),
         ("metadataerrorcount", "1 if the metadata log has failed on this node, 0 otherwise", log.has_failed().into()),
         (
@@ -105,27 +128,34 @@ fn write_controller_metrics(text: &mut Exposition, log: &dyn MetadataLog, image:
         ),
     ];
     for (name, help, value) in gauges {
-        text.family(&format!("kafka_controller_kafkacontroller_{name}"), MetricType::Gauge, help).sample(&[], value);
+        text.gauge(&format!("kafka_controller_kafkacontroller_{name}"), help, value);
     }
 }
 
+/// Writes the metrics of the quorum's members, which only the active controller exports.
 fn write_member_metrics(text: &mut Exposition, log: &dyn MetadataLog, image: &Image, node_id: BrokerId) {
     let is_offline = |member: &&QuorumMember| image.node(BrokerId(member.node_id)).is_none_or(|broker| broker.fenced);
-    text.family(
+    // A standalone node is the only voter but has no quorum member record.
+    text.gauge(
+        "kafka_server_raftmetrics_number_of_voters",
+        "Number of voters in the metadata quorum",
+        with_role(image, QuorumMember::VOTER).count().max(1),
+    );
+    text.gauge(
+        "kafka_server_raftmetrics_number_of_observers",
+        "Number of observers, which replicate the metadata log but do not vote",
+        with_role(image, QuorumMember::OBSERVER).count(),
+    );
+    text.gauge(
         "chronik_quorum_missing_voters",
-        MetricType::Gauge,
         "Number of voters whose broker is fenced or not registered",
-    )
-    .sample(&[], with_role(image, QuorumMember::VOTER).filter(is_offline).count());
+        with_role(image, QuorumMember::VOTER).filter(is_offline).count(),
+    );
     text.family(
         "chronik_quorum_member_lag",
         MetricType::Gauge,
-        "Number of metadata records by which a node lags the quorum leader; reported only by the leader, for nodes \
-         that it has heard from",
+        "Number of metadata records by which a node lags the quorum leader, for the nodes that it has heard from",
     );
-    if log.leader().controller != Some(node_id) {
-        return;
-    }
     // The leader's own lag is zero by definition.
     text.sample(&[("node", &node_id)], 0);
     let progress = log.progress();
@@ -140,18 +170,16 @@ fn write_member_metrics(text: &mut Exposition, log: &dyn MetadataLog, image: &Im
 fn write_counters(text: &mut Exposition, metrics: &QuorumMetrics) {
     let help = "Number of replicas that this node, as active controller, reassigned because their broker was offline longer \
          than broker.replacement.timeout.ms";
-    text.family("chronik_replaced_replicas", MetricType::Counter, help)
-        .sample(&[], metrics.replaced_replicas.load(Ordering::Relaxed));
+    text.counter("chronik_replaced_replicas", help, metrics.replaced_replicas.load(Ordering::Relaxed));
     let help = "Number of unclean leader elections that this node performed as active controller; each may have lost \
          acknowledged records";
-    text.family("chronik_unclean_leader_elections", MetricType::Counter, help)
-        .sample(&[], metrics.unclean_elections.load(Ordering::Relaxed));
+    for name in ["chronik_unclean_leader_elections", "kafka_controller_controllerstats_uncleanleaderelections"] {
+        text.counter(name, help, metrics.unclean_elections.load(Ordering::Relaxed));
+    }
     let help = "Number of transactions that this node committed as active controller";
-    text.family("chronik_transaction_commits", MetricType::Counter, help)
-        .sample(&[], metrics.transaction_commits.load(Ordering::Relaxed));
+    text.counter("chronik_transaction_commits", help, metrics.transaction_commits.load(Ordering::Relaxed));
     let help = "Number of transactions that this node aborted as active controller, on request or after a timeout";
-    text.family("chronik_transaction_aborts", MetricType::Counter, help)
-        .sample(&[], metrics.transaction_aborts.load(Ordering::Relaxed));
+    text.counter("chronik_transaction_aborts", help, metrics.transaction_aborts.load(Ordering::Relaxed));
     text.family(
         "chronik_quorum_elections",
         MetricType::Counter,
@@ -169,12 +197,11 @@ fn write_counters(text: &mut Exposition, metrics: &QuorumMetrics) {
     for (reason, count) in reasons {
         text.sample(&[("reason", &reason)], count.load(Ordering::Relaxed));
     }
-    text.family(
+    text.counter(
         "chronik_heartbeat_failures",
-        MetricType::Counter,
         "Number of broker heartbeats that timed out or did not reach an active controller",
-    )
-    .sample(&[], metrics.unanswered_heartbeats.load(Ordering::Relaxed));
+        metrics.unanswered_heartbeats.load(Ordering::Relaxed),
+    );
     text.family(
         "chronik_forwarded_request_duration_seconds",
         MetricType::Summary,

@@ -32,7 +32,7 @@ const MAX_CONNECTIONS_PER_IP: usize = 8;
 /// The maximum size of an HTTP request line and headers. Requests have no body.
 const MAX_HEAD_BYTES: usize = 64 * 1024;
 /// The HTTP connection timeout. It limits the time from a request's first byte to its response's first byte. It also
-/// limits the time from then until the next request. It exceeds `SCRAPE_TIMEOUT`, so that a slow scrape gets a 503
+/// limits the time from then until the next request. It exceeds `SCRAPE_TIMEOUT`, so that a slow scrape gets a partial
 /// response instead of a disconnect.
 const IO_TIMEOUT: Duration = Duration::from_secs(20);
 

@@ -3,12 +3,12 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-use chronik_metadata::{Image, Topic};
-use chronik_protocol::types::{BrokerId, Offset, PartitionId, TopicId};
+use chronik_metadata::Topic;
+use chronik_protocol::types::{Offset, PartitionId, TopicId};
 
 use super::MonitoredBroker;
+use super::scrape::Scrape;
 use crate::metrics::TopicTraffic;
 use crate::partitions::Partition;
 
@@ -18,54 +18,38 @@ const MAX_LAG_TIME_LOOKUPS: usize = 1_000;
 /// Append times in milliseconds since the Unix epoch, by topic ID, partition and record offset.
 pub(crate) type AppendTimes = HashMap<(TopicId, PartitionId, Offset), i64>;
 
-pub(super) struct Snapshot {
-    pub(super) image: Arc<Image>,
-    pub(super) node_id: BrokerId,
-    pub(super) is_controller: bool,
-    pub(super) partitions: Vec<PartitionRow>,
-    pub(super) groups: Vec<GroupRow>,
-    pub(super) traffic: Vec<TrafficRow>,
-    /// Partition counts over all partitions, including those that get no per-partition metrics because of
-    /// `metrics.max.partitions`.
-    pub(super) counts: PartitionCounts,
-    pub(super) isr_shrinks: u64,
-    pub(super) isr_expands: u64,
+pub(super) struct Snapshot<'a> {
+    pub(super) topics: Vec<TopicRow<'a>>,
+    pub(super) groups: Vec<GroupRow<'a>>,
     /// The number of partitions and committed offsets whose metrics were omitted because of a limit.
     pub(super) omitted: u64,
 }
 
-/// Numbers of partitions. As in Kafka, all except `offline` count only the partitions that this broker leads.
-#[derive(Clone, Copy, Default)]
-pub(super) struct PartitionCounts {
-    pub(super) led_here: u64,
-    pub(super) under_replicated: u64,
-    pub(super) under_min_isr: u64,
-    pub(super) at_min_isr: u64,
-    pub(super) reassigning: u64,
-    pub(super) offline: u64,
+pub(super) struct TopicRow<'a> {
+    pub(super) topic: &'a Topic,
+    pub(super) min_isr: usize,
+    /// The traffic counters, or `None` if this broker has no replica of the topic and has had no request for it.
+    pub(super) traffic: Option<Arc<TopicTraffic>>,
+    pub(super) partitions: Vec<PartitionRow<'a>>,
 }
 
-pub(super) struct PartitionRow {
-    pub(super) topic: Arc<str>,
+pub(super) struct PartitionRow<'a> {
     pub(super) index: PartitionId,
-    pub(super) leader: BrokerId,
-    pub(super) preferred: bool,
-    pub(super) replicas: usize,
-    pub(super) in_sync: usize,
+    pub(super) state: &'a chronik_metadata::Partition,
     /// The log start offset and high watermark, or `None` unless this broker leads with a current high watermark.
     pub(super) bounds: Option<(Offset, Offset)>,
-    /// The log size in bytes, or `None` if it cannot be determined.
+    /// The log size in bytes, or `None` if this broker has no replica or the size cannot be determined.
     pub(super) bytes: Option<u64>,
 }
 
-pub(super) struct GroupRow {
-    pub(super) id: String,
+pub(super) struct GroupRow<'a> {
+    pub(super) id: &'a str,
     pub(super) members: usize,
-    pub(super) offsets: Vec<OffsetRow>,
+    pub(super) offsets: Vec<OffsetRow<'a>>,
 }
 
-pub(super) struct OffsetRow {
-    pub(super) topic: Arc<str>,
+pub(super) struct OffsetRow<'a> {
+    pub(super) topic: &'a str,
     pub(super) index: PartitionId,
     pub(super) offset: Offset,
     /// The consumer lag in offsets, or `None` unless this broker leads with a current high watermark.
@@ -75,74 +59,47 @@ pub(super) struct OffsetRow {
     pub(super) lag_seconds: Option<f64>,
 }
 
-pub(super) struct TrafficRow {
-    pub(super) topic: Arc<str>,
-    pub(super) traffic: Arc<TopicTraffic>,
-}
-
-impl Snapshot {
+impl<'a> Snapshot<'a> {
     /// Collects the partition and consumer group state for one metrics scrape. Blocks, because computing consumer lag
     /// in seconds and the size of a closed log may read from disk.
-    pub(super) fn take(broker: &MonitoredBroker) -> Self {
-        let image = broker.controller.image();
-        let mut budget = broker.settings.config().max_metric_partitions;
-        let mut omitted = 0;
-        let (mut partitions, mut traffic) = (Vec::new(), Vec::new());
-        for topic in image.topics() {
-            let name: Arc<str> = topic.name().into();
-            if topic.partitions().len() > budget {
-                omitted += topic.partitions().len() as u64;
-                continue;
+    pub(super) fn take(scrape: &'a Scrape<'_>) -> Self {
+        let mut budget = scrape.broker.settings.config().max_metric_partitions;
+        let (groups, mut omitted) = group_rows(scrape);
+        let mut topics = Vec::new();
+        for topic in scrape.image.topics() {
+            match budget.checked_sub(topic.partitions().len()) {
+                Some(left) => {
+                    budget = left;
+                    topics.push(topic_row(scrape, topic));
+                }
+                None => omitted += topic.partitions().len() as u64,
             }
-            budget -= topic.partitions().len();
-            if let Some(counters) = broker.partitions.metrics().get(topic.id) {
-                traffic.push(TrafficRow { topic: name.clone(), traffic: counters });
-            }
-            partitions.extend(topic.indexed_partitions().map(|(index, partition)| PartitionRow {
-                topic: name.clone(),
-                index,
-                leader: partition.leader,
-                preferred: partition.replicas().first() == Some(&partition.leader),
-                replicas: partition.replication_factor(),
-                in_sync: partition.isr().len(),
-                bounds: broker.partitions.offset_range(topic, index),
-                bytes: broker.partitions.log_bytes(topic, index).ok(),
-            }));
         }
-        let (groups, offsets_omitted) = group_rows(broker, &image);
-        Snapshot {
-            node_id: broker.settings.node_id(),
-            is_controller: broker.controller.controller() == Some(broker.settings.node_id()),
-            partitions,
-            groups,
-            traffic,
-            isr_shrinks: broker.partitions.metrics().isr_shrinks.load(Ordering::Relaxed),
-            isr_expands: broker.partitions.metrics().isr_expands.load(Ordering::Relaxed),
-            omitted: omitted + offsets_omitted,
-            counts: count_partitions(&image, broker.settings.node_id(), broker.settings.config().min_insync_replicas),
-            image,
-        }
+        Snapshot { topics, groups, omitted }
     }
 }
 
-fn count_partitions(image: &Image, node_id: BrokerId, default_min_isr: usize) -> PartitionCounts {
-    let mut counts = PartitionCounts::default();
-    for topic in image.topics() {
-        let min_isr = image.min_insync_replicas_or(topic.name(), default_min_isr);
-        counts.offline += topic.partitions().iter().filter(|partition| partition.leader < 0).count() as u64;
-        for partition in topic.partitions().iter().filter(|partition| partition.leader == node_id) {
-            let (in_sync, replication_factor) = (partition.isr().len(), partition.replication_factor());
-            counts.led_here += 1;
-            counts.under_replicated += u64::from(in_sync < replication_factor);
-            counts.under_min_isr += u64::from(in_sync < min_isr.min(replication_factor));
-            counts.at_min_isr += u64::from(in_sync == min_isr.min(replication_factor));
-            counts.reassigning += u64::from(partition.is_reassigning());
-        }
-    }
-    counts
+fn topic_row<'a>(scrape: &Scrape<'_>, topic: &'a Topic) -> TopicRow<'a> {
+    let logs = &scrape.broker.partitions;
+    let partitions = topic.indexed_partitions().map(|(index, state)| PartitionRow {
+        index,
+        state,
+        bounds: offset_range(scrape, topic, index),
+        bytes: state.has_replica_on(scrape.node_id).then(|| logs.log_bytes(topic, index).ok()).flatten(),
+    });
+    // Prometheus does not count the first value of a series as an increase, so a local topic starts with zeros.
+    let is_local = || topic.partitions().iter().any(|state| state.has_replica_on(scrape.node_id));
+    let traffic = logs.metrics().get(topic.id).or_else(|| is_local().then(Arc::default));
+    TopicRow { topic, min_isr: scrape.min_isr(topic), traffic, partitions: partitions.collect() }
 }
 
-fn group_rows(broker: &MonitoredBroker, image: &Image) -> (Vec<GroupRow>, u64) {
+fn offset_range(scrape: &Scrape<'_>, topic: &Topic, index: PartitionId) -> Option<(Offset, Offset)> {
+    topic.partition(index).filter(|state| scrape.leads(state))?;
+    scrape.broker.partitions.offset_range(topic, index)
+}
+
+fn group_rows<'a>(scrape: &'a Scrape<'_>) -> (Vec<GroupRow<'a>>, u64) {
+    let Scrape { broker, image, .. } = scrape;
     let mut lag_times =
         LagTimes { previous: std::mem::take(&mut *broker.append_times.lock()), current: HashMap::new() };
     let mut budget = broker.settings.config().max_metric_partitions;
@@ -159,9 +116,9 @@ fn group_rows(broker: &MonitoredBroker, image: &Image) -> (Vec<GroupRow>, u64) {
         budget -= group.offsets().len() + 1;
         let offsets = group.offsets().iter().filter_map(|committed| {
             let topic = image.topic_by_id(committed.topic_id)?;
-            let bounds = broker.partitions.offset_range(topic, committed.partition);
+            let bounds = offset_range(scrape, topic, committed.partition);
             // The committed offset can be past the end of a partition that was recreated or truncated.
-            let lag = bounds.map(|(_, end)| (end - committed.offset).max(0));
+            let lag = bounds.map(|(_, end)| end.0.saturating_sub(committed.offset.0).max(0));
             let lag_seconds = match lag {
                 None => None,
                 Some(0) => Some(0.0),
@@ -175,7 +132,7 @@ fn group_rows(broker: &MonitoredBroker, image: &Image) -> (Vec<GroupRow>, u64) {
                 }
             };
             let (index, offset) = (committed.partition, committed.offset);
-            Some(OffsetRow { topic: topic.name().into(), index, offset, lag, lag_seconds })
+            Some(OffsetRow { topic: topic.name(), index, offset, lag, lag_seconds })
         });
         let offsets = offsets.collect();
         let members = match (&group.consumer, &group.generation) {
@@ -183,7 +140,7 @@ fn group_rows(broker: &MonitoredBroker, image: &Image) -> (Vec<GroupRow>, u64) {
             (None, Some(generation)) => generation.members.len(),
             (None, None) => 0,
         };
-        rows.push(GroupRow { id: id.to_owned(), members, offsets });
+        rows.push(GroupRow { id, members, offsets });
     }
     *broker.append_times.lock() = lag_times.current;
     (rows, omitted)

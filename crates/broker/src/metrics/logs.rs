@@ -2,39 +2,61 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use chronik_metadata::Image;
 use chronik_protocol::types::TopicId;
 use parking_lot::RwLock;
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+
+use super::Histogram;
+use crate::counter::Counter;
+
+/// The number of partitions in the responses of one API. As in Kafka, each partition counts as a request.
+#[derive(Default)]
+pub(crate) struct RequestCounts {
+    pub(crate) total: Counter,
+    pub(crate) failed: Counter,
+}
 
 /// The traffic counters of one topic since the broker started or the topic was created.
 #[derive(Default)]
 pub(crate) struct TopicTraffic {
-    pub(crate) records_in: AtomicU64,
-    pub(crate) bytes_in: AtomicU64,
-    pub(crate) bytes_out: AtomicU64,
+    pub(crate) records_in: Counter,
+    pub(crate) bytes_in: Counter,
+    pub(crate) bytes_out: Counter,
+    pub(crate) produces: RequestCounts,
+    pub(crate) fetches: RequestCounts,
+}
+
+impl RequestCounts {
+    /// Counts the partitions of one topic in a response, given their error codes.
+    pub(crate) fn record(&self, error_codes: impl ExactSizeIterator<Item = i16>) {
+        self.total.inc_by(error_codes.len() as u64);
+        error_codes.filter(|code| *code != 0).for_each(|_| self.failed.inc());
+    }
 }
 
 impl TopicTraffic {
     pub(crate) fn record_produce(&self, records: u64, bytes: u64) {
-        self.records_in.fetch_add(records, Ordering::Relaxed);
-        self.bytes_in.fetch_add(bytes, Ordering::Relaxed);
+        self.records_in.inc_by(records);
+        self.bytes_in.inc_by(bytes);
     }
 
     pub(crate) fn record_fetch(&self, bytes: u64) {
-        self.bytes_out.fetch_add(bytes, Ordering::Relaxed);
+        self.bytes_out.inc_by(bytes);
     }
 }
 
+#[derive(Default)]
 pub(crate) struct LogMetrics {
     topics: RwLock<HashMap<TopicId, Arc<TopicTraffic>, foldhash::fast::FixedState>>,
+    /// The requests for topics that do not exist or that have no partition logs. They share these counters, so that
+    /// clients cannot create series.
+    pub(crate) other_topics: Arc<TopicTraffic>,
     pub(crate) sync_duration: Histogram,
     /// The number of ISR shrinks on partitions that this broker leads.
-    pub(crate) isr_shrinks: AtomicU64,
-    pub(crate) isr_expands: AtomicU64,
+    pub(crate) isr_shrinks: Counter,
+    pub(crate) isr_expands: Counter,
     /// The number of corrupt log ranges repaired with records from other replicas.
     pub(crate) repaired_ranges: Counter,
     /// The number of records that this broker truncated because the partition leader does not have them.
@@ -46,23 +68,6 @@ pub(crate) struct LogMetrics {
     pub(crate) unexplained_transactions: Counter,
 }
 
-impl Default for LogMetrics {
-    fn default() -> Self {
-        // The buckets range from 50 µs to 26 s.
-        let sync_duration = Histogram::new(exponential_buckets(0.000_05, 2.0, 20));
-        LogMetrics {
-            topics: RwLock::default(),
-            sync_duration,
-            isr_shrinks: AtomicU64::new(0),
-            isr_expands: AtomicU64::new(0),
-            repaired_ranges: Counter::default(),
-            truncated_records: Counter::default(),
-            lost_records: Counter::default(),
-            unexplained_transactions: Counter::default(),
-        }
-    }
-}
-
 impl LogMetrics {
     /// Returns the topic's traffic counters, creating them if necessary.
     pub(crate) fn get_or_create(&self, topic: TopicId) -> Arc<TopicTraffic> {
@@ -70,6 +75,12 @@ impl LogMetrics {
             return traffic.clone();
         }
         self.topics.write().entry(topic).or_default().clone()
+    }
+
+    /// Returns the counters for a topic in a response, which has a nil `id` if the request named the topic.
+    pub(crate) fn for_response(&self, image: &Image, name: &str, id: TopicId) -> Arc<TopicTraffic> {
+        let topic = if id.is_nil() { image.topic(name) } else { image.topic_by_id(id) };
+        topic.map_or_else(|| self.other_topics.clone(), |topic| self.get_or_create(topic.id))
     }
 
     /// Returns the topic's traffic counters, or `None` if none have been created since the broker started.
@@ -83,11 +94,11 @@ impl LogMetrics {
     }
 
     pub(crate) fn record_isr_change(&self, members_before: usize, members: usize) {
-        self.isr_shrinks.fetch_add((members < members_before).into(), Ordering::Relaxed);
-        self.isr_expands.fetch_add((members > members_before).into(), Ordering::Relaxed);
+        self.isr_shrinks.inc_by((members < members_before).into());
+        self.isr_expands.inc_by((members > members_before).into());
     }
 
     pub(crate) fn record_sync(&self, elapsed: Duration) {
-        self.sync_duration.observe(elapsed.as_secs_f64());
+        self.sync_duration.observe(elapsed);
     }
 }

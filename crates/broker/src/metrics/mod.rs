@@ -1,44 +1,35 @@
 //! Request and traffic counters of one broker. There is no global state, because several brokers can share a process.
 
+mod histogram;
 mod logs;
+mod rate;
 mod recent;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use chronik_protocol::{Encodable, api};
 use parking_lot::Mutex;
-use prometheus_client::encoding::EncodeLabelSet;
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
-pub(crate) use self::logs::{LogMetrics, TopicTraffic};
+pub(crate) use self::histogram::Histogram;
+pub(crate) use self::logs::{LogMetrics, RequestCounts, TopicTraffic};
+use self::rate::RecentRate;
 use self::recent::RecentLatencies;
 pub(crate) use self::recent::WINDOW;
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct ApiLabel {
-    api: &'static str,
-}
+use crate::counter::Counter;
 
 /// Request count and latency statistics for one API.
+#[derive(Default)]
 pub(crate) struct ApiStats {
     key: i16,
     pub(crate) name: &'static str,
-    duration: Histogram,
-    /// The number of requests. It duplicates the histogram's count, which `Histogram` does not expose.
-    pub(crate) count: AtomicU64,
-    pub(crate) sum_ns: AtomicU64,
+    pub(crate) duration: Histogram,
     pub(crate) recent: RecentLatencies,
 }
 
 pub(crate) struct Metrics {
-    /// Statistics per API, in the order of `api::TABLE`. They are created up front to avoid a label lookup on each
-    /// request.
+    /// Statistics per API, in the order of `api::TABLE`.
     pub(crate) requests: Vec<ApiStats>,
-    pub(crate) request_durations: Family<ApiLabel, Histogram, fn() -> Histogram>,
     /// The number of error codes in responses, by API key and error code.
     pub(crate) errors: Mutex<BTreeMap<(i16, i16), u64>>,
     pub(crate) throttled_requests: Counter,
@@ -46,34 +37,26 @@ pub(crate) struct Metrics {
     pub(crate) bytes_in: Counter,
     pub(crate) bytes_out: Counter,
     pub(crate) fetch_partition_checks: Counter,
-}
-
-fn latency_histogram() -> Histogram {
-    // The buckets range from 50 µs to 26 s.
-    Histogram::new(exponential_buckets(0.000_05, 2.0, 20))
+    /// The fraction of the time for which the workers run tasks.
+    pub(crate) worker_utilization: RecentRate,
+    pub(crate) metadata_append_rate: RecentRate,
+    pub(crate) metadata_replication_rate: RecentRate,
 }
 
 impl Default for Metrics {
     fn default() -> Self {
-        let family: Family<ApiLabel, Histogram, fn() -> Histogram> = Family::new_with_constructor(latency_histogram);
-        let requests = api::TABLE.iter().map(|row| ApiStats {
-            key: row.key,
-            name: row.name,
-            duration: family.get_or_create(&ApiLabel { api: row.name }).clone(),
-            count: AtomicU64::new(0),
-            sum_ns: AtomicU64::new(0),
-            recent: RecentLatencies::default(),
-        });
-        let requests = requests.collect();
+        let requests = api::TABLE.iter().map(|row| ApiStats { key: row.key, name: row.name, ..ApiStats::default() });
         Metrics {
-            requests,
-            request_durations: family,
+            requests: requests.collect(),
             errors: Mutex::default(),
             throttled_requests: Counter::default(),
             records_in: Counter::default(),
             bytes_in: Counter::default(),
             bytes_out: Counter::default(),
             fetch_partition_checks: Counter::default(),
+            worker_utilization: RecentRate::default(),
+            metadata_append_rate: RecentRate::default(),
+            metadata_replication_rate: RecentRate::default(),
         }
     }
 }
@@ -82,9 +65,7 @@ impl Metrics {
     pub(crate) fn record_request(&self, api_key: i16, elapsed: Duration) {
         if let Ok(row) = self.requests.binary_search_by_key(&api_key, |row| row.key) {
             let row = &self.requests[row];
-            row.duration.observe(elapsed.as_secs_f64());
-            row.count.fetch_add(1, Ordering::Relaxed);
-            row.sum_ns.fetch_add(elapsed.as_nanos() as u64, Ordering::Relaxed);
+            row.duration.observe(elapsed);
             row.recent.observe(elapsed);
         }
     }

@@ -93,6 +93,11 @@ impl Connections {
         self.counts.lock().total
     }
 
+    /// Returns the number of open connections on the listener with this index.
+    pub(crate) fn on_listener(&self, listener: usize) -> usize {
+        self.counts.lock().by_listener.get(&listener).copied().unwrap_or_default()
+    }
+
     /// Admits and counts a connection, or returns a message that names the limit it would exceed.
     pub(super) fn admit(
         self: &Arc<Self>,

@@ -96,7 +96,7 @@ async fn bind(
 pub(crate) struct Network {
     pub(crate) env: Env,
     pub(crate) settings: Arc<LiveSettings>,
-    pub(crate) tls: TlsListeners,
+    pub(crate) tls: Arc<TlsListeners>,
     pub(crate) state: SharedState,
     pub(crate) node_accounts: NodeAccounts,
     pub(crate) identity_providers: IdentityProviders,

@@ -318,7 +318,7 @@ impl Partitions {
         &self.strays
     }
 
-    pub(crate) fn metrics(&self) -> &LogMetrics {
+    pub(crate) fn metrics(&self) -> &Arc<LogMetrics> {
         &self.metrics
     }
 

@@ -78,7 +78,7 @@ pub(super) async fn listen(
     let disk = ReservingDisk::new(env.disk.clone(), config.data_dir.clone(), config.reserved_bytes);
     let clock = Arc::new(ClusterClock::new(env.clock.clone()));
     let env = Env { disk: Arc::new(disk.clone()), clock: clock.clone(), ..env };
-    let tls = TlsListeners::load(&env, config)?;
+    let tls = Arc::new(TlsListeners::load(&env, config)?);
     let identity_providers = IdentityProviders::start(&env, config, &stop).await?;
     let peers = Peers::new(&env, config)?;
     let listeners = network::bind_all(&env, config).await?;
@@ -247,6 +247,7 @@ impl Node {
             groups: groups.clone(),
             fetch_sessions: fetch_sessions.clone(),
             connections: connections.clone(),
+            tls: network.tls.clone(),
             requests: requests.clone(),
             responses: responses.clone(),
             metrics: metrics.clone(),

@@ -304,7 +304,17 @@ async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (FetchResponse, 
         .collect();
     let mut response = respond(cx, kind, result, &params);
     current_leader::add_to_fetch(cx, &mut response);
+    count_partitions(cx, &response);
     (response, files)
+}
+
+/// Counts the partitions of a response, and those with an error, in the metrics of their topics.
+fn count_partitions(cx: &Context<'_>, response: &FetchResponse) {
+    let (image, metrics) = (cx.broker.controller.image(), cx.broker.partitions.metrics());
+    for topic in &response.responses {
+        let error_codes = topic.partitions.iter().map(|partition| partition.error_code);
+        metrics.for_response(&image, &topic.topic, topic.topic_id).fetches.record(error_codes);
+    }
 }
 
 fn session_owner(cx: &Context<'_>) -> SessionOwner {

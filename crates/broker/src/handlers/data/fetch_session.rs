@@ -16,10 +16,10 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::fetch_request::FetchRequest;
 use chronik_security::Principal;
 use parking_lot::Mutex;
-use prometheus_client::metrics::counter::Counter;
 use tracing::info;
 
 use crate::budget::Owner;
+use crate::counter::Counter;
 
 pub(crate) use self::targets::{LastSentOffsets, NO_OFFSETS_SENT, Target, TargetKey, Targets};
 

@@ -25,6 +25,7 @@ use super::{Context, current_leader};
 use crate::handlers::prelude::*;
 use crate::handlers::text;
 use crate::log_limit::log_limited;
+use crate::metrics::LogMetrics;
 use crate::partitions::{Partitions, ProduceError, ProducerChecks, produce_rules};
 use crate::quotas::QuotaType;
 use crate::time_slice::TimeSlice;
@@ -48,10 +49,12 @@ const RETRIABLE_ERRORS: [ErrorCode; 7] = [
 /// that takes far longer.
 const MAX_WORKER_BATCH_BYTES: usize = 4 << 20;
 
-enum ProduceReply {
-    Response(ProduceResponse),
-    NoResponse,
-    Close(String),
+/// The handler's result, to which the guard may still add the topics that it has denied.
+struct ProduceReply {
+    response: ProduceResponse,
+    is_acks_zero: bool,
+    image: Arc<Image>,
+    metrics: Arc<LogMetrics>,
 }
 
 /// The parameters that apply to all batches of a request.
@@ -114,12 +117,10 @@ async fn handle(cx: &Context<'_>, request: ProduceRequest) -> ProduceReply {
         responses.push(topic);
     }
     cx.charge(QuotaType::Produce, bytes);
-    if is_acks_zero {
-        return acks_zero_reply(&responses);
-    }
     let mut response = ProduceResponse::default().with_responses(responses);
     current_leader::add_to_produce(cx, &mut response);
-    ProduceReply::Response(response)
+    let (image, metrics) = (cx.broker.controller.image(), cx.broker.partitions.metrics().clone());
+    ProduceReply { response, is_acks_zero, image, metrics }
 }
 
 /// Logs the first failed batch of a topic, unless its error only makes the producer refresh its metadata.
@@ -130,7 +131,7 @@ fn log_failure(cx: &Context<'_>, response: &TopicProduceResponse) {
         return;
     };
     let image = cx.broker.controller.image();
-    let topic = image.topic_by_id(response.topic_id).map_or(truncate_name(&response.name), |topic| topic.name());
+    let topic = topic_name(&image, response);
     log_limited!(
         cx.broker.env.log_limiter,
         warn,
@@ -164,19 +165,19 @@ fn record_bytes(request: &ProduceRequest) -> usize {
     partitions.filter_map(|partition| partition.records.as_ref()).map(Bytes::len).sum()
 }
 
-/// Returns the reply for `acks=0`. There is no response to carry an error, so any error closes the connection.
-fn acks_zero_reply(responses: &[TopicProduceResponse]) -> ProduceReply {
-    let failed = responses
-        .iter()
-        .flat_map(|t| t.partition_responses.iter().map(move |p| (t, p)))
-        .find(|(_, p)| p.error_code != 0);
-    match failed {
-        None => ProduceReply::NoResponse,
-        Some((topic, partition)) => {
-            let error = ErrorCode::from_code(partition.error_code).map_or("unknown error", ErrorCode::name);
-            ProduceReply::Close(format!("produce with acks=0 to {}-{} failed: {error}", topic.name.0, partition.index))
-        }
-    }
+/// Returns the reason for closing the connection if a write with `acks=0` has failed. There is no response to carry the
+/// error.
+fn acks_zero_failure(image: &Image, response: &ProduceResponse) -> Option<String> {
+    response.responses.iter().find_map(|topic| {
+        let partition = topic.partition_responses.iter().find(|partition| partition.error_code != 0)?;
+        let error = chronik_protocol::error::name_of(partition.error_code);
+        Some(format!("produce with acks=0 to {}-{} failed: {error}", topic_name(image, topic), partition.index))
+    })
+}
+
+/// Returns the name of a response's topic for a log message.
+fn topic_name<'a>(image: &'a Image, response: &'a TopicProduceResponse) -> &'a str {
+    image.topic_by_id(response.topic_id).map_or(truncate_name(&response.name), |topic| topic.name())
 }
 
 /// Appends the batches in request order. If it has to wait or yield, later requests on this connection wait until it
@@ -414,15 +415,18 @@ impl Output<ProduceResponse> for ProduceReply {
     type Body = ProduceResponse;
 
     fn finish(self, finisher: Finisher<ProduceResponse>) -> Outcome<ProduceResponse> {
-        match self {
-            ProduceReply::Response(response) => response.finish(finisher),
-            // The guard has denied a topic. With `acks=0`, closing the connection is the only way to report that.
-            ProduceReply::NoResponse if finisher.is_some() => {
-                let reason = "produce request with acks=0 rejected: unknown topic or topic authorization failed";
-                Outcome::Close(reason.to_owned())
-            }
-            ProduceReply::NoResponse => Outcome::NoResponse,
-            ProduceReply::Close(reason) => Outcome::Close(reason),
+        let ProduceReply { mut response, is_acks_zero, image, metrics } = self;
+        if let Some(add_denied_topics) = finisher {
+            add_denied_topics(&mut response);
         }
+        for topic in &response.responses {
+            let error_codes = topic.partition_responses.iter().map(|partition| partition.error_code);
+            metrics.for_response(&image, &topic.name, topic.topic_id).produces.record(error_codes);
+        }
+        if !is_acks_zero {
+            return response.finish(None);
+        }
+        let close_reason = acks_zero_failure(&image, &response);
+        Outcome::Unsent(response, close_reason)
     }
 }

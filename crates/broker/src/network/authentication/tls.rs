@@ -1,5 +1,7 @@
-//! TLS for listeners: performs the handshake on new connections and reloads changed certificates without a restart.
+//! TLS for listeners: performs the handshake on new connections, reloads changed certificates without a restart, and
+//! warns about certificates that expire.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,9 +11,9 @@ use chronik_env::Env;
 use chronik_env::net::Stream;
 use chronik_env::task::blocking;
 use chronik_security::Principal;
-use chronik_tls::{AcceptedClient, ClientChain, HandshakeError, TlsServer};
+use chronik_tls::{AcceptedClient, CertificateValidity, ClientChain, HandshakeError, TlsServer};
 use tokio::time::{sleep, timeout};
-use tracing::{debug, info, warn};
+use tracing::{debug, error, info, warn};
 
 use crate::error::StartError;
 use crate::network::Network;
@@ -22,6 +24,12 @@ use crate::peers::Peers;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which keystores and truststores are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+const HOUR_S: i64 = 60 * 60;
+const DAY_S: i64 = 24 * HOUR_S;
+/// The time before a certificate's expiry at which the warnings start. For a short-lived certificate they start in the
+/// last fifth of its lifetime, so that regular automatic renewals cause none. `ChronikCertificateExpiring` in
+/// `deploy/prometheus/alerts.yml` has the same rule.
+const EXPIRY_WARNING_S: i64 = 30 * DAY_S;
 
 /// The TLS server of each listener, by listener index. The entry is `None` if the listener does not use TLS.
 pub(crate) struct TlsListeners(Vec<Option<ArcSwap<TlsServer>>>);
@@ -45,6 +53,16 @@ impl TlsListeners {
     /// Verifies a client's certificate chain again. See [`TlsServer::recheck`].
     pub(crate) fn recheck(&self, listener: usize, chain: &mut ClientChain, now_ms: i64) -> Result<(), HandshakeError> {
         self.0.get(listener).and_then(Option::as_ref).map_or(Ok(()), |server| server.load().recheck(chain, now_ms))
+    }
+
+    /// Returns the certificates that are in use, each with the name of its listener.
+    pub(crate) fn certificates<'a>(&self, config: &'a BrokerConfig) -> Vec<(&'a str, CertificateValidity)> {
+        let mut certificates = Vec::new();
+        for (server, listener) in self.0.iter().zip(&config.listeners) {
+            let Some(server) = server else { continue };
+            certificates.extend(server.load().certificates().iter().map(|each| (&*listener.name, each.clone())));
+        }
+        certificates
     }
 
     /// Reloads the keystores, truststores and TLS settings that have changed, for use by new connections. Returns a
@@ -75,7 +93,57 @@ impl TlsListeners {
     }
 }
 
-/// Spawns a task that reloads changed certificates until the broker stops.
+/// The time at which each certificate that expires soon or has expired is logged again, in seconds since the Unix
+/// epoch.
+#[derive(Default)]
+struct ExpiryWarnings(BTreeMap<CertificateValidity, i64>);
+
+impl ExpiryWarnings {
+    /// Logs each certificate daily before its expiry, at its expiry, and then hourly.
+    fn log_due(&mut self, certificates: Vec<(&str, CertificateValidity)>, now_s: i64) {
+        let mut expiring = BTreeMap::<_, Vec<_>>::new();
+        for (listener, certificate) in certificates {
+            if certificate.not_after_s - now_s < EXPIRY_WARNING_S.min(certificate.lifetime_s / 5) {
+                expiring.entry(certificate).or_default().push(listener);
+            }
+        }
+        self.0.retain(|certificate, _| expiring.contains_key(certificate));
+        for (certificate, listeners) in expiring {
+            if self.0.get(&certificate).is_some_and(|due_s| now_s < *due_s) {
+                continue;
+            }
+            let CertificateValidity { not_after_s, not_after, store, subject, serial, .. } = &certificate;
+            let listeners = listeners.join(",");
+            let due_s = if now_s <= *not_after_s {
+                let days_left = (not_after_s - now_s) / DAY_S;
+                warn!(
+                    listeners,
+                    store,
+                    subject,
+                    serial,
+                    not_after,
+                    days_left,
+                    "a TLS certificate expires soon; replace it in its store, which is reloaded without a restart"
+                );
+                (now_s + DAY_S).min(not_after_s + 1)
+            } else {
+                error!(
+                    listeners,
+                    store,
+                    subject,
+                    serial,
+                    not_after,
+                    "a TLS certificate has expired, so clients and nodes that depend on it cannot connect; replace it \
+                     in its store, which is reloaded without a restart"
+                );
+                now_s + HOUR_S
+            };
+            self.0.insert(certificate, due_s);
+        }
+    }
+}
+
+/// Spawns a task that reloads changed certificates and warns about their expiry until the broker stops.
 pub(crate) fn spawn_certificate_reloader(network: &Arc<Network>) {
     if network.tls.0.iter().all(Option::is_none) {
         return;
@@ -84,8 +152,9 @@ pub(crate) fn spawn_certificate_reloader(network: &Arc<Network>) {
     let network = network.clone();
     tasks.spawn_control(Box::pin(async move {
         let mut stop = network.stop.clone();
-        let mut last_failures = Vec::new();
+        let (mut last_failures, mut warnings) = (Vec::new(), ExpiryWarnings::default());
         loop {
+            warnings.log_due(network.tls.certificates(&network.settings.config()), network.env.clock.wall_ms() / 1_000);
             tokio::select! {
                 biased;
                 () = stop.wait() => return,

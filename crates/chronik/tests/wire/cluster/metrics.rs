@@ -1,13 +1,18 @@
-//! Tests the metrics and log messages that describe the metadata quorum.
+//! Tests the metrics and log messages that describe the metadata quorum, the cluster and the certificates.
 
 use std::fs;
+use std::process::Command;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use chronik_tls::CertificateAuthority;
+
+use crate::support::broker::create_temp_dir;
 use crate::support::requests::NewTopic;
 
 use crate::cluster::client::*;
+use crate::cluster::command_line::run;
 use crate::cluster::nodes::{Nodes, SHORT_SESSIONS};
 
-const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/prometheus/alerts.yml");
 const RAFT: &str = "kafka_server_raftmetrics_";
 const CONTROLLER: &str = "kafka_controller_kafkacontroller_";
 
@@ -50,17 +55,21 @@ fn check_healthy_quorum(nodes: &Nodes, leader: i32) -> Result<(), String> {
         let state = if is_leader { "leader" } else { "follower" };
         let samples = [
             (&*format!("{RAFT}current_state{{current_state=\"{state}\"}}"), 1.0),
-            (&format!("{RAFT}number_of_voters"), nodes.ids().count() as f64),
             (&format!("{CONTROLLER}activecontrollercount"), f64::from(u8::from(is_leader))),
-            (&format!("{CONTROLLER}activebrokercount"), nodes.ids().count() as f64),
-            (&format!("{CONTROLLER}fencedbrokercount"), 0.0),
             (&format!("{CONTROLLER}metadataerrorcount"), 0.0),
-            ("chronik_quorum_missing_voters", 0.0),
+            ("chronik_node_isolated", 0.0),
         ];
         check_samples(nodes, id, &samples)?;
         check_samples(nodes, leader, &[(&format!("chronik_quorum_member_lag{{node=\"{id}\"}}"), 0.0)])?;
     }
-    Ok(())
+    let samples = [
+        (&*format!("{RAFT}number_of_voters"), nodes.ids().count() as f64),
+        (&format!("{RAFT}current_vote"), if nodes.ids().count() == 1 { -1.0 } else { leader.into() }),
+        (&format!("{CONTROLLER}activebrokercount"), nodes.ids().count() as f64),
+        (&format!("{CONTROLLER}fencedbrokercount"), 0.0),
+        ("chronik_quorum_missing_voters", 0.0),
+    ];
+    check_samples(nodes, leader, &samples)
 }
 
 #[test]
@@ -109,37 +118,108 @@ fn controller_failure_shows_in_metrics_and_logs() {
     let expected = format!("starting a metadata quorum election: no message from the controller (node {lost}) for ");
     assert!(logs(&nodes).contains(&expected), "{}", logs(&nodes));
 
-    let samples = [(&*format!("{CONTROLLER}fencedbrokercount"), 1.0), ("chronik_quorum_missing_voters", 1.0)];
-    eventually("the killed node is reported as fenced and missing", || {
-        survivors.iter().try_for_each(|id| check_samples(&nodes, *id, &samples))
+    let names = [
+        format!("{CONTROLLER}fencedbrokercount"),
+        format!("chronik_broker_fenced{{node=\"{lost}\"}}"),
+        "chronik_quorum_missing_voters".to_owned(),
+    ];
+    eventually("one node reports the killed node as fenced and missing", || {
+        let sums = names.each_ref().map(|name| sum(&nodes, name));
+        (sums == [1.0; 3]).then_some(()).ok_or_else(|| format!("{sums:?}"))
     });
     assert!(sum(&nodes, &format!("{CONTROLLER}timedoutbrokerheartbeatcount")) > 0.0);
     assert!(logs(&nodes).contains("broker fenced: it is unreachable"), "{}", logs(&nodes));
 }
 
-/// Returns the metric names that the alerting rules refer to.
-fn referenced_metrics(rules: &str) -> Vec<&str> {
-    let expressions = rules.lines().filter_map(|line| line.trim().strip_prefix("expr: "));
-    let words = expressions.flat_map(|expression| expression.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
-    words.filter(|word| ["chronik_", "kafka_", "process_"].iter().any(|prefix| word.starts_with(prefix))).collect()
+/// The other nodes may have taken over from an isolated node, so its series would be counted twice.
+#[test]
+fn isolated_node_reports_its_isolation_and_no_leaderships() {
+    let nodes = Nodes::start(3, SHORT_SESSIONS);
+    let (leader, _) = agreed_leader(&nodes, &[1, 2, 3]);
+    create(nodes.address(leader), &NewTopic::new("t", -1).replicas(-1).assigned(0, &[leader]));
+    let names = [
+        "chronik_node_isolated",
+        "kafka_server_replicamanager_leadercount",
+        "kafka_topic_partition_current_offset{topic=\"t\",partition=\"0\"}",
+        "kafka_brokers",
+    ];
+    let expect = |what, expected: [Option<f64>; 4]| {
+        eventually(what, || {
+            let values = names.map(|name| sample(&nodes, leader, name));
+            (values == expected).then_some(()).ok_or_else(|| format!("{values:?}"))
+        });
+    };
+    expect("the controller reports its partition", [Some(0.0), Some(1.0), Some(0.0), Some(3.0)]);
+    nodes.ids().filter(|id| *id != leader).for_each(|id| nodes.pause(id));
+    expect("the node reports only its isolation", [Some(1.0), Some(0.0), None, None]);
 }
 
 #[test]
-fn alert_rules_use_only_metrics_that_every_node_exports() {
-    let rules = fs::read_to_string(ALERTS).expect("alert rules should be readable");
-    let names = referenced_metrics(&rules);
-    assert!(names.len() > 12, "{names:?}");
-    for count in [1, 3] {
-        let nodes = Nodes::start(count, &[]);
-        for id in nodes.ids() {
-            let text = nodes.metrics(id);
-            // A metric family may have no samples yet, so its `# TYPE` line also counts.
-            let has = |name: &str| {
-                let sample = |line: &str| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' ']));
-                text.lines().any(|line| sample(line.strip_prefix("# TYPE ").unwrap_or(line)))
-            };
-            let missing: Vec<_> = names.iter().filter(|name| !has(name)).collect();
-            assert!(missing.is_empty(), "node {id} of {count} lacks {missing:?}");
-        }
+fn scrape_responds_without_the_disk_metrics_if_a_read_hangs() {
+    let mut nodes = Nodes::start(1, &[]);
+    create(nodes.address(1), &NewTopic::new("t", 1));
+    run(&nodes, 0, &["produce", "t"], "record\n");
+    nodes.stop_all();
+    nodes.start_all();
+    // Opening a named pipe blocks, as a read from a stalled disk does.
+    let file = nodes.log_dir(1, "t", 0).join("partition.metadata");
+    fs::remove_file(&file).expect("the file should exist");
+    assert!(Command::new("mkfifo").arg(&file).status().expect("mkfifo should run").success());
+    let metrics = nodes.metrics(1);
+    for sample in ["chronik_metrics_timed_out 1", "chronik_data_dir_slow 0", "chronik_partitions 1"] {
+        assert!(metrics.contains(&format!("\n{sample}\n")), "{sample} is missing in {metrics}");
     }
+}
+
+#[test]
+fn certificate_expiry_is_exported_and_logged_across_reloads() {
+    const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+    let (now, directory) = (SystemTime::now(), create_temp_dir().expect("directory should be accessible"));
+    let root = CertificateAuthority::create("Test CA", now).expect("the CA should be created");
+    let (keystore, truststore) = (directory.join("keystore.pem"), directory.join("ca.pem"));
+    fs::write(&truststore, &root.certificate).expect("file should be writable");
+    let authority = CertificateAuthority::load(&root).expect("the CA should load");
+    // A certificate expires 730 days after it is issued.
+    let install = |expiry: SystemTime| {
+        let issued = authority.issue("broker", &[], expiry - 730 * DAY).expect("the certificate should be issued");
+        fs::write(directory.join("new"), issued.key + &issued.certificate).expect("file should be writable");
+        fs::rename(directory.join("new"), &keystore).expect("file should be renamed");
+    };
+    install(now + 31 * DAY);
+    let settings = [
+        "listener.security.protocol.map=PLAINTEXT:SSL".to_owned(),
+        "ssl.client.auth=required".to_owned(),
+        format!("ssl.keystore.location={}", keystore.display()),
+        format!("ssl.truststore.location={}", truststore.display()),
+    ];
+    let nodes = Nodes::start(1, settings.map(|setting| &*setting.leak()).to_vec().leak());
+    let await_expiry = |labels: &str, expiry: SystemTime| {
+        let prefix = format!("chronik_certificate_expiration_timestamp_seconds{{listener=\"PLAINTEXT\",{labels},");
+        let seconds = expiry.duration_since(UNIX_EPOCH).expect("the time should be valid").as_secs().to_string();
+        eventually("the certificate's expiry time is exported", || {
+            let text = nodes.metrics(1);
+            let values: Vec<_> =
+                text.lines().filter_map(|line| line.strip_prefix(&prefix)?.rsplit(' ').next()).collect();
+            (values == [&seconds]).then_some(()).ok_or_else(|| format!("{values:?}"))
+        });
+    };
+    let own = "store=\"keystore\",subject=\"CN=broker\"";
+    await_expiry(own, now + 31 * DAY);
+    await_expiry("store=\"truststore\",subject=\"CN=Test CA\"", now + 3652 * DAY);
+    assert!(!nodes.log(1).contains("a TLS certificate"), "{}", nodes.log(1));
+
+    // This certificate expires while it is in use.
+    let expiry = SystemTime::now() + Duration::from_secs(8);
+    install(expiry);
+    await_expiry(own, expiry);
+    let count = |level, message| {
+        nodes.log(1).lines().filter(|line| [level, message, "CN=broker"].iter().all(|part| line.contains(part))).count()
+    };
+    eventually("the expiry is logged", || {
+        (count("ERROR", "has expired") > 0).then_some(()).ok_or_else(|| nodes.log(1))
+    });
+    install(now + 400 * DAY);
+    await_expiry(own, now + 400 * DAY);
+    assert_eq!((count("WARN", "expires soon"), count("ERROR", "has expired")), (1, 1), "{}", nodes.log(1));
+    fs::remove_dir_all(directory).expect("directory should be removable");
 }

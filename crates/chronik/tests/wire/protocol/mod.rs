@@ -12,6 +12,7 @@ mod edge_cases;
 mod group_limits;
 mod group_offsets;
 mod limits;
+mod metrics;
 mod offsets;
 mod produce;
 mod quotas;

@@ -1,0 +1,93 @@
+//! Metrics of the requests and connections that one node handles.
+
+use chronik_protocol::{api, error};
+
+use super::MonitoredBroker;
+use super::exposition::{Exposition, MetricType};
+use crate::metrics::Metrics;
+
+/// The percentiles that Kafka reports, each with the label value that the JMX exporter gives it.
+const QUANTILES: [(f64, &str); 6] =
+    [(0.5, "0.50"), (0.75, "0.75"), (0.95, "0.95"), (0.98, "0.98"), (0.99, "0.99"), (0.999, "0.999")];
+
+pub(super) fn write(text: &mut Exposition, broker: &MonitoredBroker) {
+    write_latencies(text, &broker.metrics);
+    write_counters(text, broker);
+    write_connections(text, broker);
+}
+
+/// Writes the number and the latency of the requests of each API that has been used.
+fn write_latencies(text: &mut Exposition, metrics: &Metrics) {
+    let apis: Vec<_> = metrics.requests.iter().filter(|api| api.duration.count() > 0).collect();
+    let help = "Time from the start of request handling until the response is ready";
+    text.family("chronik_request_duration_seconds", MetricType::Histogram, help);
+    for api in &apis {
+        text.histogram(&[("api", &api.name)], &api.duration);
+    }
+    text.family("kafka_network_requestmetrics_requests", MetricType::Counter, "Number of requests handled, by API");
+    for api in &apis {
+        text.sample(&[("request", &api.name)], api.duration.count());
+    }
+    let help = "Request handling time in milliseconds, by API";
+    text.family("kafka_network_requestmetrics_totaltimems", MetricType::Summary, help);
+    for api in &apis {
+        let quantiles_ms = api.recent.quantiles(QUANTILES.map(|(quantile, _)| quantile));
+        for ((_, quantile), ms) in QUANTILES.iter().zip(quantiles_ms.into_iter().flatten()) {
+            text.sample(&[("request", &api.name), ("quantile", quantile)], ms);
+        }
+        text.sample_with_suffix("_sum", &[("request", &api.name)], api.duration.sum().as_secs_f64() * 1e3);
+        text.sample_with_suffix("_count", &[("request", &api.name)], api.duration.count());
+    }
+}
+
+fn write_counters(text: &mut Exposition, broker: &MonitoredBroker) {
+    let metrics = &broker.metrics;
+    let errors = metrics.errors.lock().clone();
+    text.family("kafka_network_requestmetrics_errors", MetricType::Counter, "Number of errors in responses");
+    for ((api_key, code), count) in errors {
+        let api = api::by_key(api_key).map_or("", |api| api.name);
+        text.sample(&[("request", &api), ("error", &error::name_of(code))], count);
+    }
+    let counters = [
+        ("chronik_produced_records", "Number of produced records appended to partition logs", &metrics.records_in),
+        ("chronik_produced_bytes", "Bytes of produced record batches appended to partition logs", &metrics.bytes_in),
+        ("chronik_fetched_bytes", "Bytes of record batches sent to consumers", &metrics.bytes_out),
+        (
+            "chronik_throttled_requests",
+            "Number of requests after which a client was throttled because of a quota",
+            &metrics.throttled_requests,
+        ),
+        (
+            "chronik_fetch_partition_checks",
+            "Number of times that a Fetch request checked a partition for records",
+            &metrics.fetch_partition_checks,
+        ),
+        (
+            "chronik_fetch_session_evictions",
+            "Number of incremental fetch sessions evicted because the cache was full",
+            &broker.fetch_sessions.evictions,
+        ),
+        (
+            "kafka_server_socket_server_metrics_failed_authentication",
+            "Number of failed TLS handshakes and SASL or HTTP authentications",
+            &broker.audit.failed_authentications,
+        ),
+    ];
+    for (name, help, counter) in counters {
+        text.counter(name, help, counter.get());
+    }
+}
+
+fn write_connections(text: &mut Exposition, broker: &MonitoredBroker) {
+    let MonitoredBroker { connections, requests, responses, fetch_sessions, .. } = broker;
+    text.gauge("chronik_connections", "Number of open connections on the Kafka listeners", connections.total());
+    let help = "Number of open connections on the listener";
+    text.family("kafka_server_socket_server_metrics_connection_count", MetricType::Unknown, help);
+    for (index, listener) in broker.settings.config().listeners.iter().enumerate() {
+        text.sample(&[("listener", &listener.name)], connections.on_listener(index));
+    }
+    let help = "Bytes of requests being read or handled, limited by queued.max.request.bytes";
+    text.gauge("chronik_request_bytes", help, requests.used());
+    text.gauge("chronik_response_bytes", "Bytes of responses waiting to be sent to clients", responses.bytes());
+    text.gauge("chronik_fetch_sessions", "Number of incremental fetch sessions", fetch_sessions.len());
+}
