@@ -1,5 +1,5 @@
 # Example configuration that scrapes one broker on this machine. For a cluster, add every node to `targets`.
-# Keep the job name: the ChronikDown alert and the dashboard select `job="chronik"`.
+# Keep the job name: the dashboard and the alerts ChronikDown and ChronikNoController select `job="chronik"`.
 global:
   scrape_interval: 15s
 

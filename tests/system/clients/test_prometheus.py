@@ -1,31 +1,85 @@
-"""Scrapes the broker with Prometheus, lints its metrics, and evaluates every dashboard query and alert in `deploy/`."""
+"""Scrapes a cluster with Prometheus, lints its metrics, and evaluates every dashboard query and alert in `deploy/`."""
 
+import functools
 import json
 import re
 import urllib.parse
 import urllib.request
+from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import closing, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
-from confluent_kafka import TopicPartition
 
-from system.clients.adapters import TIMEOUT_S, Subscription
-from system.clients.adapters.confluent import Adapter, Member
-from system.clients.dataset import Record
-from system.clients.target import Target, for_clients
+from system.clients.alert_faults import FAULTS, INTERVAL_S
+from system.harness.cluster import Cluster
 from system.harness.network import HOST, reserve_port
 from system.harness.process import TESTS, Program, run, wait_until
 from system.harness.programs import require
 
-pytestmark = for_clients("prometheus", nodes=(1,))
+pytestmark = pytest.mark.xdist_group("prometheus")
 DEPLOY = TESTS.parent / "deploy"
 ALERTS = DEPLOY / "prometheus" / "alerts.yml"
 VARIABLES = {"$__rate_interval": "10s", "$instance": ".*", "$topic": ".*", "$group": ".*"}
-RECORD = Record(0, None, b"value", [], 0)
-"""A record with the timestamp 0, which librdkafka replaces with the current time."""
+METRIC_NAME = re.compile(r"\b(?:chronik|kafka|process)_[a-z_]+\b")
+PARTITIONS = 3
+
+# The series that Strimzi's Kafka, KRaft and Kafka Exporter dashboards and its alerts need, with the labels they use.
+STRIMZI_POSITIVE = """
+    kafka_broker_info
+    kafka_cluster_partition_replicascount{topic="orders"}
+    kafka_consumergroup_current_offset{consumergroup="billing",topic="orders",partition="0"}
+    kafka_consumergroup_lag{consumergroup="billing",topic="orders",partition="0"}
+    kafka_controller_kafkacontroller_activecontrollercount
+    kafka_log_log_size{topic="orders",partition="0"}
+    kafka_network_socketserver_networkprocessoravgidle_percent<1
+    kafka_server_brokertopicmetrics_bytesin_total{topic="orders"}
+    kafka_server_brokertopicmetrics_bytesout_total{topic="orders"}
+    kafka_server_brokertopicmetrics_messagesin_total{topic="orders"}
+    kafka_server_brokertopicmetrics_totalfetchrequests_total{topic="orders"}
+    kafka_server_brokertopicmetrics_totalproducerequests_total{topic="orders"}
+    kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent<1
+    kafka_server_raftchannelmetrics_incoming_byte_total
+    kafka_server_raftchannelmetrics_outgoing_byte_total
+    kafka_server_raftchannelmetrics_request_total
+    kafka_server_raftchannelmetrics_response_total
+    kafka_server_raftmetrics_append_records_rate
+    kafka_server_raftmetrics_commit_latency_avg
+    kafka_server_raftmetrics_current_epoch
+    kafka_server_raftmetrics_current_leader
+    kafka_server_raftmetrics_current_state{current_state="leader"}
+    kafka_server_raftmetrics_current_vote==kafka_server_raftmetrics_current_leader
+    kafka_server_raftmetrics_fetch_records_rate
+    kafka_server_raftmetrics_high_watermark
+    kafka_server_raftmetrics_log_end_offset
+    kafka_server_replicamanager_leadercount
+    kafka_server_replicamanager_partitioncount
+    kafka_server_socket_server_metrics_connection_count{listener="SSL"}
+    kafka_topic_partition_current_offset{topic="orders",partition="0"}
+    kafka_topic_partition_in_sync_replica{topic="orders"}
+    kafka_topic_partition_leader_is_preferred{topic="orders"}
+    kafka_topic_partition_replicas{topic="orders"}
+    kafka_topic_partitions{topic="orders"}
+    process_open_fds
+    strimzi_certificate_expiration_timestamp_ms
+"""
+STRIMZI_MAY_BE_ZERO = """
+    kafka_cluster_partition_atminisr{topic="orders"}
+    kafka_cluster_partition_underminisr{topic="orders"}
+    kafka_controller_controllerstats_uncleanleaderelections_total
+    kafka_controller_kafkacontroller_offlinepartitionscount
+    kafka_log_logmanager_offlinelogdirectorycount
+    kafka_server_brokertopicmetrics_failedfetchrequests_total{topic="orders"}
+    kafka_server_brokertopicmetrics_failedproducerequests_total{topic="orders"}
+    kafka_server_kafkaserver_linux_disk_read_bytes
+    kafka_server_kafkaserver_linux_disk_write_bytes
+    kafka_server_replicamanager_underminisrpartitioncount
+    kafka_server_replicamanager_underreplicatedpartitions
+    kafka_topic_partition_oldest_offset{topic="orders",partition="0"}
+    kafka_topic_partition_under_replicated_partition{topic="orders"}
+"""
 
 
 def get(url: str, accept: str = "text/plain") -> tuple[str, str]:
@@ -46,8 +100,17 @@ class Prometheus:
 
     def has_scraped(self) -> bool:
         with suppress(OSError):
-            return self.values("up") == [1]
+            return self.values("sum(up)") == [3]
         return False
+
+    def alerts(self) -> list[Any]:
+        """Returns the alerting rules, after each of them has been evaluated without an error."""
+
+        def evaluated() -> list[Any]:
+            rules = [rule for group in self.api("rules", type="alert")["groups"] for rule in group["rules"]]
+            return rules if all(rule["health"] == "ok" for rule in rules) else []
+
+        return until("every rule is evaluated", evaluated)
 
 
 def until(what: str, condition: Callable[[], Any]) -> Any:
@@ -55,68 +118,105 @@ def until(what: str, condition: Callable[[], Any]) -> Any:
 
 
 @pytest.fixture(scope="module")
-def metrics_url(target: Target, client: Adapter) -> str:
-    """The broker's metrics endpoint, after a group has committed 6 of 10 records. Both are named `target.prefix`."""
-    if not target.http:
-        pytest.skip("the HTTP address of the cluster given with --bootstrap is unknown")
+def cluster(binary: Path, module_work: Path, option: Callable[..., Any]) -> Iterator[Cluster]:
+    """Three secured nodes, on which the group `billing` has committed 6 of the 10 records in the topic `orders`."""
+    if option("bootstrap"):
+        pytest.skip("the HTTP addresses of the cluster given with --bootstrap are unknown")
     require("promtool")
-    client.produce(target.prefix, [RECORD] * 10)
-    with closing(Member(target.bootstrap, Subscription(target.prefix, target.prefix))) as member:
-        wait_until("the group consumes the sixth record", lambda: (0, 5) in member.poll())
-        member.consumer.commit(offsets=[TopicPartition(target.prefix, 0, 6)], asynchronous=False)
-    return f"http://{target.http}/metrics"
+    with Cluster(binary, module_work / "cluster", 3, secure=True) as cluster:
+        cluster.cli("topic", "create", "orders", "traffic", "-p", PARTITIONS, "-r", 3)
+        cluster.cli("produce", "orders", "-p", 0, stdin="record\n" * 10)
+        cluster.cli("consume", "orders", "-g", "billing", "--from", "beginning", "-c", 6)
+        yield cluster
 
 
 @pytest.fixture(scope="module")
-def prometheus(target: Target, metrics_url: str, module_work: Path) -> Iterator[Prometheus]:
-    """A Prometheus server that scrapes the broker every second."""
+def prometheus(cluster: Cluster, module_work: Path) -> Iterator[Prometheus]:
+    """A Prometheus server that scrapes the nodes every second."""
     require("prometheus")
     config = {
         "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
         "rule_files": [str(ALERTS)],
-        "scrape_configs": [{"job_name": "chronik", "static_configs": [{"targets": [target.http]}]}],
+        "scrape_configs": [{"job_name": "chronik", "static_configs": [{"targets": [node.http for node in cluster]}]}],
     }
     (file := module_work / "prometheus.yml").write_text(json.dumps(config))
     command = ["prometheus", f"--config.file={file}", f"--storage.tsdb.path={module_work / 'data'}"]
     with reserve_port() as port, Program("prometheus", [*command, f"--web.listen-address={HOST}:{port}"], module_work):
         server = Prometheus(f"{HOST}:{port}")
-        until("Prometheus has scraped the broker", server.has_scraped)
+        until("Prometheus has scraped the nodes", server.has_scraped)
         yield server
 
 
-def test_consumer_lag_in_records_and_in_seconds(target: Target, prometheus: Prometheus) -> None:
-    labels = f'{{consumergroup="{target.prefix}",topic="{target.prefix}"}}'
-    until("the lag is 4", lambda: prometheus.values(f"kafka_consumergroup_lag{labels}") == [4])
-    seconds = f"kafka_consumergroup_lag_seconds{labels}"
+def scrape(cluster: Cluster) -> list[str]:
+    return [get(f"http://{node.http}/metrics")[1] for node in cluster]
+
+
+def test_series_for_strimzi_have_measured_values(cluster: Cluster, prometheus: Prometheus) -> None:
+    # The commit latency and the rates of the metadata log cover only recent changes.
+    cluster.cli("topic", "alter", "traffic", "-c", "retention.ms=3600000")
+    missing = [f"sum({series}) > 0" for series in STRIMZI_POSITIVE.split()] + STRIMZI_MAY_BE_ZERO.split()
+
+    def has_all() -> bool:
+        missing[:] = [expression for expression in missing if not prometheus.values(expression)]
+        return not missing
+
+    wait_until(lambda: f"these queries return data: {missing}", has_all, interval_s=0.2)
+
+
+def test_sums_over_the_nodes_are_correct(prometheus: Prometheus) -> None:
+    for expression, expected in {
+        "kafka_brokers": 3,
+        "kafka_controller_kafkacontroller_activecontrollercount": 1,
+        'kafka_topic_partitions{topic="orders"}': PARTITIONS,
+        'kafka_topic_partition_in_sync_replica{topic="orders"}': 3 * PARTITIONS,
+        'kafka_topic_partition_current_offset{topic="orders"}': 10,
+        'kafka_server_brokertopicmetrics_messagesin_total{topic="orders"}': 10,
+        "kafka_consumergroup_current_offset": 6,
+        "kafka_consumergroup_current_offset_sum": 6,
+        "kafka_consumergroup_lag": 4,
+        "kafka_consumergroup_lag_sum": 4,
+    }.items():
+        query = f"sum({expression}) == {expected}"
+        until(query, functools.partial(prometheus.values, query))
+
+
+def test_reference_lists_every_metric_with_its_source(cluster: Cluster) -> None:
+    reference = (TESTS.parent / "docs" / "reference" / "metrics.md").read_text()
+    rows = re.findall(r"^\| `(\w+)` \| (\w+) \|.*\| (Node|Leader|Controller) \|", reference, re.MULTILINE)
+    texts = scrape(cluster)
+    families = Counter(family for text in texts for family in re.findall(r"^# TYPE (\w+) (\w+)", text, re.MULTILINE))
+    assert families == {(name, kind.lower()): 1 if scope == "Controller" else 3 for name, kind, scope in rows}
+    series = Counter(line.rpartition(" ")[0] for text in texts for line in text.splitlines())
+    for name in (name for name, _, scope in rows if scope == "Leader"):
+        assert {count for each, count in series.items() if each.startswith(name + "{")} == {1}, name
+
+
+def test_consumer_lag_in_seconds_increases(prometheus: Prometheus) -> None:
+    seconds = 'kafka_consumergroup_lag_seconds{consumergroup="billing",topic="orders",partition="0"}'
     (first,) = until("the lag in seconds is reported", lambda: prometheus.values(seconds))
-    assert 0 < first < TIMEOUT_S
+    assert 0 < first < 600
     until("the lag in seconds increases", lambda: prometheus.values(seconds) > [first])
 
 
-def test_traffic_is_counted_per_topic(target: Target, metrics_url: str) -> None:
-    _, text = get(metrics_url)
-    for name in ("messagesin", "bytesin", "bytesout"):
-        found = re.search(rf'kafka_server_brokertopicmetrics_{name}_total{{topic="{target.prefix}"}} (\d+)', text)
-        assert found and int(found[1]) >= 6, name
-
-
-def test_request_latencies_have_quantiles(metrics_url: str) -> None:
+def test_request_latencies_have_quantiles(cluster: Cluster) -> None:
+    cluster.cli("produce", "traffic", stdin="record\n")
     row = r'kafka_network_requestmetrics_totaltimems{request="Produce",quantile="([0-9.]+)"} ([0-9.]+)'
-    found = re.findall(row, get(metrics_url)[1])
+    found = max((re.findall(row, text) for text in scrape(cluster)), key=len)
     assert [float(quantile) for quantile, _ in found] == [0.5, 0.75, 0.95, 0.98, 0.99, 0.999]
     times = [float(ms) for _, ms in found]
-    assert times == sorted(times) and 0 < times[-1] < TIMEOUT_S * 1000
+    assert times == sorted(times) and 0 < times[-1] < 60_000
 
 
-def test_text_format_passes_promtool_and_openmetrics_is_served(metrics_url: str) -> None:
-    content_type, text = get(metrics_url)
+def test_text_format_passes_promtool_and_openmetrics_is_served(cluster: Cluster) -> None:
+    url = f"http://{cluster.controller().http}/metrics"
+    content_type, text = get(url)
     assert content_type.startswith("text/plain") and "# EOF" not in text
     run("promtool", "check", "metrics", stdin=text)
-    content_type, text = get(metrics_url, "application/openmetrics-text;version=1.0.0")
+    content_type, text = get(url, "application/openmetrics-text;version=1.0.0")
     assert content_type.startswith("application/openmetrics-text") and text.endswith("# EOF\n")
 
 
-def test_every_dashboard_query_returns_data(client: Adapter, prometheus: Prometheus, name: str) -> None:
+def test_every_dashboard_query_returns_data(cluster: Cluster, prometheus: Prometheus) -> None:
     panels = json.loads((DEPLOY / "grafana" / "chronik.json").read_text())["panels"]
     expressions = [(panel["title"], query["expr"]) for panel in panels for query in panel["targets"]]
     assert len(expressions) > 20
@@ -126,22 +226,41 @@ def test_every_dashboard_query_returns_data(client: Adapter, prometheus: Prometh
         assert "$" not in expression, title
 
         def has_data(expression: str = expression) -> bool:
-            # Keep producing, because a rate needs two scrapes and a quantile needs requests between them.
-            client.produce(name, [RECORD])
-            return bool(prometheus.values(expression))
+            if prometheus.values(expression):
+                return True
+            # A rate needs two scrapes, and a quantile needs requests between them.
+            cluster.cli("produce", "traffic", stdin="record\n")
+            return False
 
         until(f"the query of {title} returns data: {expression}", has_data)
 
 
-def test_example_files_are_valid_and_every_alert_evaluates_without_firing(prometheus: Prometheus) -> None:
-    run("promtool", "check", "rules", ALERTS)
+def test_alerts_use_exported_series_and_do_not_fire_in_a_healthy_cluster(prometheus: Prometheus) -> None:
     run("promtool", "check", "config", DEPLOY / "prometheus" / "prometheus.yml")
+    for rule in prometheus.alerts():
+        # The group `billing` has no consumer.
+        if rule["name"] != "ChronikConsumerGroupStuck":
+            assert rule["state"] != "firing", rule["name"]
+        for metric in METRIC_NAME.findall(rule["query"]):
+            until(f"{metric} of {rule['name']} is exported", functools.partial(prometheus.values, metric))
+    # A fault proves nothing unless a node exports its series with the same labels.
+    for series in {series for fault in FAULTS for series in fault.series}:
+        selector = re.sub(r'(?<!\ble)="[^"]*"', '!=""', series)
+        until(f"{selector} is exported", functools.partial(prometheus.values, selector))
 
-    def evaluated_rules() -> list[Any]:
-        rules = [rule for group in prometheus.api("rules")["groups"] for rule in group["rules"]]
-        return rules if all(rule["health"] == "ok" for rule in rules) else []
 
-    for rule in until("every rule is evaluated", evaluated_rules):
-        assert rule["state"] != "firing", rule["name"]
-        for metric in re.findall(r"\b(?:chronik|kafka|process)_[a-z_]+\b", rule["query"]):
-            assert prometheus.values(f"count({metric})"), f"{rule['name']} uses the missing metric {metric}"
+def test_every_alert_has_a_runbook(prometheus: Prometheus) -> None:
+    page = "docs/guides/runbooks.md"
+    sections = re.findall(r"^### (\w+)\n\n\*\*(\w+)\.\*\*", (TESTS.parent / page).read_text(), re.MULTILINE)
+    alerts = prometheus.alerts()
+    assert sorted(sections) == sorted((rule["name"], rule["labels"]["severity"].title()) for rule in alerts)
+    for rule in alerts:
+        assert rule["annotations"]["runbook_url"] == f"{page}#{rule['name'].lower()}"
+
+
+def test_every_alert_fires_for_its_fault(prometheus: Prometheus, work: Path) -> None:
+    assert {fault.alert for fault in FAULTS} == {rule["name"] for rule in prometheus.alerts()}
+    tests = [fault.as_promtool_test() for fault in FAULTS]
+    suite = {"rule_files": [str(ALERTS)], "evaluation_interval": f"{INTERVAL_S}s", "tests": tests}
+    (file := work / "tests.yml").write_text(json.dumps(suite))
+    run("promtool", "test", "rules", file, timeout_s=120)
