@@ -1,4 +1,4 @@
-//! Handler for DescribeLogDirs (35), which reports the size of each partition and the total and usable disk space.
+//! Handler for DescribeLogDirs (35), which reports the size of each local replica and the total and usable disk space.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -11,7 +11,7 @@ use chronik_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use chronik_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use chronik_protocol::types::PartitionId;
+use chronik_protocol::types::{BrokerId, PartitionId};
 
 use super::Context;
 use crate::directory::DataDir;
@@ -42,9 +42,9 @@ async fn handle(cx: &Context<'_>, request: DescribeLogDirsRequest) -> DescribeLo
     // request that is cancelled while it waits for the lock never starts a scan.
     let lock = cx.broker.log_dir_scan_lock.clone().lock_owned().await;
     let (dir, partitions, image) = (cx.broker.dir.clone(), cx.broker.partitions.clone(), cx.broker.controller.image());
-    let log_limiter = cx.broker.env.log_limiter.clone();
+    let (node_id, log_limiter) = (cx.broker.settings.node_id(), cx.broker.env.log_limiter.clone());
     let work = move || {
-        let result = describe(&dir, &partitions, &image, &filter, &log_limiter);
+        let result = describe(node_id, &dir, &partitions, &image, &filter, &log_limiter);
         drop(lock);
         result
     };
@@ -55,6 +55,7 @@ async fn handle(cx: &Context<'_>, request: DescribeLogDirsRequest) -> DescribeLo
 
 /// Describes the log directory. Performs blocking file I/O.
 fn describe(
+    node_id: BrokerId,
     dir: &DataDir,
     partitions: &Partitions,
     image: &Image,
@@ -66,11 +67,11 @@ fn describe(
         return result.with_error_code(ErrorCode::KafkaStorageError.code());
     }
     let topics: io::Result<Vec<_>> = match filter {
-        None => image.topics().map(|topic| describe_topic(partitions, topic, |_| true)).collect(),
+        None => image.topics().map(|topic| describe_topic(node_id, partitions, topic, |_| true)).collect(),
         Some(filter) => {
             let existing = filter.iter().filter_map(|(name, indexes)| Some((image.topic(name)?, indexes)));
             existing
-                .map(|(topic, indexes)| describe_topic(partitions, topic, |index| indexes.contains(&index)))
+                .map(|(topic, indexes)| describe_topic(node_id, partitions, topic, |index| indexes.contains(&index)))
                 .collect()
         }
     };
@@ -88,6 +89,7 @@ fn describe(
 }
 
 fn describe_topic(
+    node_id: BrokerId,
     partitions: &Partitions,
     topic: &Topic,
     is_requested: impl Fn(PartitionId) -> bool,
@@ -97,8 +99,9 @@ fn describe_topic(
         let described = DescribeLogDirsPartition::default().with_partition_index(index.0);
         Ok(described.with_partition_size(i64::try_from(bytes).unwrap_or(i64::MAX)))
     };
+    let is_local = |index| topic.partition(index).is_some_and(|partition| partition.has_replica_on(node_id));
+    let indexes = PartitionId::range(topic.partitions().len() as i32);
     let partitions =
-        PartitionId::range(topic.partitions().len() as i32).filter(|index| is_requested(*index)).map(partition);
-    let partitions = partitions.collect::<io::Result<_>>()?;
+        indexes.filter(|index| is_local(*index) && is_requested(*index)).map(partition).collect::<io::Result<_>>()?;
     Ok(DescribeLogDirsTopic::default().with_name(wire_name(topic.name())).with_partitions(partitions))
 }
