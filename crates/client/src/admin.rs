@@ -39,7 +39,7 @@ pub struct NewTopic {
 pub type TopicResult<T> = (String, Result<T, ApiError>);
 
 impl Client {
-    fn admin_timeout_ms(&self) -> i32 {
+    pub(crate) fn admin_timeout_ms(&self) -> i32 {
         i32::try_from(self.options.request_timeout.as_millis()).unwrap_or(i32::MAX)
     }
 

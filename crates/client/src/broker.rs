@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_config::HostPort;
 use chronik_env::net::Net;
-use chronik_protocol::StrBytes;
-use chronik_protocol::error::ErrorCode;
-use chronik_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use chronik_protocol::messages::ApiVersionsResponse;
 use chronik_protocol::request::{Message, Request};
 use chronik_tls::Connector;
 
 use crate::connection::{CallError, Connection};
-use crate::error::{ClientError, check_error};
-use crate::sasl::{SaslAuthError, SaslCredentials};
+use crate::dial::Dialer;
+use crate::error::ClientError;
+use crate::sasl::SaslCredentials;
 
 /// The client ID, security settings and timeouts of a client.
 #[derive(Clone, Debug)]
@@ -48,9 +48,12 @@ pub struct BrokerConnection {
     versions: ApiVersionsResponse,
     version_ranges: BTreeMap<i16, (i16, i16)>,
     request_timeout: Duration,
-    /// Whether a request has failed or timed out. The stream may then contain a partial response, so the connection
-    /// must not be reused.
+    /// Whether a request has failed, has timed out or was canceled. The stream may then contain a partial response, so
+    /// the connection must not be reused.
     is_broken: bool,
+    /// The means to open a second connection, which checks whether the listener requires SASL if the broker closes
+    /// this one. It is `None` if the client uses SASL, and after the first response.
+    sasl_check: Option<(Arc<dyn Net>, ClientOptions)>,
 }
 
 impl BrokerConnection {
@@ -62,20 +65,27 @@ impl BrokerConnection {
     /// Returns [`ClientError::Unreachable`] if name resolution, the TCP connection or the TLS handshake fails, or if
     /// the connect timeout expires. Also fails if version negotiation or authentication fails.
     pub async fn open(net: &dyn Net, address: &HostPort, options: &ClientOptions) -> Result<Self, ClientError> {
-        let open = async {
-            let (connection, versions) = negotiate(net, address, options).await?;
-            let version_ranges =
-                versions.api_keys.iter().map(|v| (v.api_key, (v.min_version, v.max_version))).collect();
-            let (address, request_timeout) = (address.clone(), options.request_timeout);
-            Ok(BrokerConnection { address, connection, versions, version_ranges, request_timeout, is_broken: false })
-        };
-        match tokio::time::timeout(options.connect_timeout, open).await {
-            Ok(result) => result,
-            Err(_) => {
-                let reason = format!("connection setup timed out after {} ms", options.connect_timeout.as_millis());
-                Err(ClientError::Unreachable { address: address.clone(), reason })
-            }
-        }
+        let (connection, versions) = Dialer::new(net, address, options).open().await?;
+        Ok(BrokerConnection {
+            address: address.clone(),
+            connection,
+            version_ranges: versions.api_keys.iter().map(|v| (v.api_key, (v.min_version, v.max_version))).collect(),
+            versions,
+            request_timeout: options.request_timeout,
+            is_broken: false,
+            sasl_check: None,
+        })
+    }
+
+    /// Opens a connection as [`BrokerConnection::open`] does. If the listener requires SASL and `options` has no
+    /// credentials, the first request fails with an error that says so.
+    pub(crate) async fn open_with_sasl_check(
+        net: &Arc<dyn Net>,
+        address: &HostPort,
+        options: &ClientOptions,
+    ) -> Result<Self, ClientError> {
+        let sasl_check = options.sasl.is_none().then(|| (net.clone(), options.clone()));
+        Ok(BrokerConnection { sasl_check, ..BrokerConnection::open(&**net, address, options).await? })
     }
 
     /// Returns the host and port that this connection was opened with.
@@ -83,8 +93,10 @@ impl BrokerConnection {
         &self.address
     }
 
-    /// Returns whether a request has failed on this connection, in which case the caller must reconnect.
-    pub(crate) fn is_broken(&self) -> bool {
+    /// Returns whether the caller must reconnect, because a request has failed or the broker has closed the connection.
+    /// A node without a majority closes every connection after two seconds (decision 0029).
+    pub(crate) fn is_broken(&mut self) -> bool {
+        self.is_broken = self.is_broken || self.connection.was_closed_while_idle();
         self.is_broken
     }
 
@@ -148,10 +160,17 @@ impl BrokerConnection {
         version: i16,
         timeout: Duration,
     ) -> Result<R::Response, ClientError> {
-        let BrokerConnection { address, connection, is_broken, .. } = self;
-        with_timeout::<R, _>(address, timeout, connection.call(request, version))
-            .await
-            .inspect_err(|_| *is_broken = true)
+        // The flag stays set if the caller drops this future before the response has been read.
+        let was_broken = std::mem::replace(&mut self.is_broken, true);
+        let result = with_timeout::<R, _>(&self.address, timeout, self.connection.call(request, version)).await;
+        self.is_broken = was_broken || result.is_err();
+        if let Some((net, options)) = self.sasl_check.take()
+            && matches!(result, Err(ClientError::Call { source: CallError::Closed | CallError::Io(_), .. }))
+            && let Some(error) = Box::pin(Dialer::new(&*net, &self.address, &options).missing_sasl_error()).await
+        {
+            return Err(error);
+        }
+        result
     }
 
     /// Sends a request without waiting for the response. Use [`BrokerConnection::receive`] to read responses in request
@@ -207,60 +226,4 @@ async fn with_timeout<R: Request, T>(
         Ok(result) => result.map_err(|source| ClientError::Call { address: address.clone(), api, source }),
         Err(_) => Err(ClientError::Timeout { address: address.clone(), api, within: timeout }),
     }
-}
-
-async fn connect(net: &dyn Net, address: &HostPort, options: &ClientOptions) -> Result<Connection, ClientError> {
-    let unreachable = |reason: String| ClientError::Unreachable { address: address.clone(), reason };
-    let socket_addresses = net.resolve(&address.host, address.port).await;
-    let socket_addresses =
-        socket_addresses.map_err(|e| unreachable(format!("the host name cannot be resolved: {e}")))?;
-    let mut last_error = unreachable("the host name resolves to no IP address".into());
-    for socket_address in socket_addresses {
-        match (Connection::connect(net, socket_address, &options.client_id).await, &options.tls) {
-            (Ok(connection), None) => return Ok(connection),
-            (Ok(connection), Some(tls)) => match connection.with_tls(tls, &address.host).await {
-                Ok(connection) => return Ok(connection),
-                Err(e) => last_error = unreachable(format!("the TLS handshake failed: {e}")),
-            },
-            (Err(e), _) => last_error = unreachable(e.to_string()),
-        }
-    }
-    Err(last_error)
-}
-
-/// Connects, requests the broker's API versions, and authenticates if SASL is configured. If the broker does not
-/// support the latest ApiVersions version, reconnects and retries with version 0.
-async fn negotiate(
-    net: &dyn Net,
-    address: &HostPort,
-    options: &ClientOptions,
-) -> Result<(Connection, ApiVersionsResponse), ClientError> {
-    let call_error = |source| ClientError::Call { address: address.clone(), api: "ApiVersions", source };
-    let max_version = <ApiVersionsRequest as Message>::VERSIONS.max;
-    let mut connection = connect(net, address, options).await?;
-    let request = ApiVersionsRequest::default()
-        .with_client_software_name(StrBytes::from_static_str("chronik"))
-        .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-    let response = match connection.call(&request, max_version).await {
-        Ok(response) if response.error_code != ErrorCode::UnsupportedVersion.code() => response,
-        Ok(_) | Err(CallError::Decode(_)) => {
-            connection = connect(net, address, options).await?;
-            connection.call(&ApiVersionsRequest::default(), 0).await.map_err(call_error)?
-        }
-        Err(e) => return Err(call_error(e)),
-    };
-    check_error(response.error_code, None)?;
-    if let Some(credentials) = &options.sasl {
-        credentials.authenticate(&mut connection).await.map_err(|error| match error {
-            SaslAuthError::Api(error) => ClientError::Api(error),
-            SaslAuthError::Call(source) => {
-                ClientError::Call { address: address.clone(), api: "SaslAuthenticate", source }
-            }
-            SaslAuthError::Scram(error) => ClientError::Unreachable {
-                address: address.clone(),
-                reason: format!("invalid SASL response from the broker: {error}"),
-            },
-        })?;
-    }
-    Ok((connection, response))
 }

@@ -14,6 +14,7 @@ use chronik_protocol::request::{Message, Request};
 use tokio::time::{Instant, sleep};
 
 use crate::broker::{BrokerConnection, ClientOptions};
+use crate::dial::first_success;
 use crate::error::{ApiError, ClientError, check_error};
 use crate::metadata::{Metadata, TopicInfo, str_bytes, topic_name};
 
@@ -46,6 +47,24 @@ impl Client {
         Client { net, options, bootstrap, bootstrap_connection: None, brokers, controller_id: -1, connections }
     }
 
+    /// Creates a client with the same options whose only bootstrap server is the broker `id` at `address`. Separate
+    /// clients can query several brokers concurrently, and can reach a fenced broker, which Metadata responses omit.
+    pub fn for_broker(&self, id: i32, address: &HostPort) -> Client {
+        let mut client = Client::new(self.net.clone(), vec![address.clone()], self.options.clone());
+        client.brokers.insert(id, address.clone());
+        client
+    }
+
+    /// Creates a client for the same bootstrap servers with other options.
+    pub fn reconfigured(&self, options: ClientOptions) -> Client {
+        Client::new(self.net.clone(), self.bootstrap.clone(), options)
+    }
+
+    /// Returns the bootstrap servers that the client was created with.
+    pub fn bootstrap_servers(&self) -> &[HostPort] {
+        &self.bootstrap
+    }
+
     /// Returns the options that the client was created with.
     pub fn options(&self) -> &ClientOptions {
         &self.options
@@ -57,28 +76,20 @@ impl Client {
     }
 
     /// Returns a connection for requests that any broker can handle. Tries the bootstrap servers in order, then the
-    /// brokers discovered from metadata.
+    /// brokers discovered from metadata. An address that does not respond delays the next one only briefly.
     ///
     /// # Errors
     ///
     /// Returns [`ClientError::NoBroker`] if connecting or authenticating fails for every address.
     pub async fn any_broker(&mut self) -> Result<&mut BrokerConnection, ClientError> {
-        if self.bootstrap_connection.as_ref().is_none_or(BrokerConnection::is_broken) {
+        if self.bootstrap_connection.as_mut().is_none_or(BrokerConnection::is_broken) {
             self.bootstrap_connection = None;
-            let mut failures = Vec::new();
             let discovered = self.brokers.values().filter(|address| !self.bootstrap.contains(address));
-            for address in self.bootstrap.iter().chain(discovered) {
-                match BrokerConnection::open(&*self.net, address, &self.options).await {
-                    Ok(connection) => {
-                        self.bootstrap_connection = Some(connection);
-                        break;
-                    }
-                    Err(e) => failures.push(e.to_string()),
-                }
-            }
-            if self.bootstrap_connection.is_none() {
-                return Err(ClientError::NoBroker(failures));
-            }
+            let open = |address| BrokerConnection::open_with_sasl_check(&self.net, address, &self.options);
+            let opened = first_success(self.bootstrap.iter().chain(discovered).map(open).collect()).await;
+            let no_broker =
+                |errors: Vec<ClientError>| ClientError::NoBroker(errors.iter().map(ToString::to_string).collect());
+            self.bootstrap_connection = Some(opened.map_err(no_broker)?);
         }
         self.bootstrap_connection.as_mut().ok_or(ClientError::NoBroker(Vec::new()))
     }
@@ -90,15 +101,31 @@ impl Client {
     /// Returns [`ClientError::UnknownBroker`] if the cluster metadata does not list the broker. Also fails if the
     /// metadata lookup or the connection attempt fails.
     pub async fn broker(&mut self, id: i32) -> Result<&mut BrokerConnection, ClientError> {
-        if self.connections.get(&id).is_none_or(BrokerConnection::is_broken) {
+        if self.connections.get_mut(&id).is_none_or(BrokerConnection::is_broken) {
             if !self.brokers.contains_key(&id) {
                 self.metadata(Some(&[]), false).await?;
             }
             let address = self.brokers.get(&id).ok_or(ClientError::UnknownBroker(id))?;
-            let connection = BrokerConnection::open(&*self.net, address, &self.options).await?;
+            let connection = BrokerConnection::open_with_sasl_check(&self.net, address, &self.options).await;
+            let connection = connection.map_err(|error| self.explain_advertised(id, error))?;
             self.connections.insert(id, connection);
         }
         self.connections.get_mut(&id).ok_or(ClientError::UnknownBroker(id))
+    }
+
+    /// Adds the origin of the address to the error for an unreachable broker, if the user did not supply that address
+    /// and a bootstrap server works.
+    fn explain_advertised(&self, id: i32, error: ClientError) -> ClientError {
+        match (error, self.bootstrap_connection.as_ref().map(BrokerConnection::address)) {
+            (ClientError::Unreachable { address, reason }, Some(working)) if !self.bootstrap.contains(&address) => {
+                let reason = format!(
+                    "{reason}; broker {id} advertises this address, and {working} is reachable, so correct \
+                     advertised.listeners if the broker is running"
+                );
+                ClientError::Unreachable { address, reason }
+            }
+            (error, _) => error,
+        }
     }
 
     /// Sends a request to the broker with this ID and waits for the response.

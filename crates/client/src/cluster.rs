@@ -1,9 +1,12 @@
 //! Admin requests that list registered brokers, describe the metadata quorum, and unregister a broker.
 
+use std::collections::BTreeMap;
+
 use chronik_config::HostPort;
+use chronik_protocol::Uuid;
 use chronik_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use chronik_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
-use chronik_protocol::messages::describe_quorum_response::ReplicaState;
+use chronik_protocol::messages::describe_quorum_response::{Listener, ReplicaState};
 use chronik_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeQuorumRequest, UnregisterBrokerRequest};
 use chronik_protocol::replica_image::ReplicaImage;
 use chronik_protocol::request::Message;
@@ -30,6 +33,26 @@ pub struct NodeInfo {
     pub is_fenced: bool,
 }
 
+/// The kind of listener that a DescribeCluster request is sent to (KIP-919). The discriminants are the protocol's IDs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EndpointType {
+    /// A listener for clients.
+    Broker = 1,
+    /// A controller listener, which does not serve Metadata requests.
+    Controller = 2,
+}
+
+/// The contents of a DescribeCluster response.
+#[derive(Clone, Debug)]
+pub struct ClusterDescription {
+    /// The cluster ID.
+    pub cluster_id: String,
+    /// The ID of the node that receives admin requests, or -1 if unknown.
+    pub controller_id: i32,
+    /// The brokers or the controllers, sorted by ID.
+    pub nodes: Vec<NodeInfo>,
+}
+
 /// The state of the metadata quorum, as reported by the active controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Quorum {
@@ -41,6 +64,8 @@ pub struct Quorum {
     pub high_watermark: i64,
     /// The voters, followed by the observers.
     pub members: Vec<QuorumMember>,
+    /// The listener names and addresses of the nodes, by node ID (KIP-853).
+    pub listeners: BTreeMap<i32, Vec<(String, HostPort)>>,
 }
 
 /// The replication state of one voter or observer of the metadata log.
@@ -48,10 +73,15 @@ pub struct Quorum {
 pub struct QuorumMember {
     /// The node ID.
     pub node_id: i32,
+    /// The ID of the node's metadata directory (KIP-853), or the nil UUID if unknown.
+    pub directory_id: Uuid,
     /// Whether the node is a voter rather than an observer.
     pub is_voter: bool,
     /// The log end offset of the node's metadata log, or `None` if unknown.
     pub log_end_offset: Option<i64>,
+    /// The time of the node's last fetch, in milliseconds since the Unix epoch on the leader's clock, or `None` if
+    /// unknown.
+    pub last_fetch_ms: Option<i64>,
     /// The time at which the node was last caught up with the leader, in milliseconds since the Unix epoch on the
     /// leader's clock, or `None` if unknown.
     pub last_caught_up_ms: Option<i64>,
@@ -92,11 +122,24 @@ impl Client {
     ///
     /// Fails if the DescribeCluster request fails or the broker rejects it.
     pub async fn nodes(&mut self) -> Result<Vec<NodeInfo>, ClientError> {
-        let client_versions = <DescribeClusterRequest as Message>::VERSIONS;
+        Ok(self.describe_cluster(EndpointType::Broker).await?.nodes)
+    }
+
+    /// Describes the cluster without a Metadata request. `endpoint` must match the listener of the bootstrap servers.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the DescribeCluster request fails or is rejected, for example with MISMATCHED_ENDPOINT_TYPE.
+    pub async fn describe_cluster(&mut self, endpoint: EndpointType) -> Result<ClusterDescription, ClientError> {
+        let is_broker = endpoint == EndpointType::Broker;
+        // Version 0 has no endpoint type.
+        let versions = i16::from(!is_broker)..=<DescribeClusterRequest as Message>::VERSIONS.max;
         let request = |version| {
-            DescribeClusterRequest::default().with_include_fenced_brokers(version >= MIN_FENCED_BROKERS_VERSION)
+            DescribeClusterRequest::default()
+                .with_endpoint_type(endpoint as i8)
+                .with_include_fenced_brokers(is_broker && version >= MIN_FENCED_BROKERS_VERSION)
         };
-        let response = self.any_broker().await?.call_with(client_versions.min..=client_versions.max, request).await?;
+        let response = self.any_broker().await?.call_with(versions, request).await?;
         check_error(response.error_code, response.error_message.as_ref())?;
         let node = |broker: DescribeClusterBroker| NodeInfo {
             id: broker.broker_id.0,
@@ -106,7 +149,11 @@ impl Client {
         };
         let mut nodes: Vec<_> = response.brokers.into_iter().map(node).collect();
         nodes.sort_by_key(|node| node.id);
-        Ok(nodes)
+        Ok(ClusterDescription {
+            cluster_id: response.cluster_id.to_string(),
+            controller_id: response.controller_id.0,
+            nodes,
+        })
     }
 
     /// Describes the metadata quorum: its leader, voters and observers (KIP-595).
@@ -128,18 +175,24 @@ impl Client {
         let member = |is_voter| {
             move |replica: ReplicaState| QuorumMember {
                 node_id: replica.replica_id.0,
+                directory_id: replica.replica_directory_id,
                 is_voter,
                 log_end_offset: non_negative(replica.log_end_offset),
+                last_fetch_ms: non_negative(replica.last_fetch_timestamp),
                 last_caught_up_ms: non_negative(replica.last_caught_up_timestamp),
                 image: ReplicaImage::from_state(&replica),
             }
         };
         let voters = log.current_voters.into_iter().map(member(true));
+        let listener = |l: &Listener| (l.name.to_string(), HostPort { host: l.host.to_string(), port: l.port });
+        let listeners =
+            response.nodes.iter().map(|node| (node.node_id.0, node.listeners.iter().map(listener).collect()));
         Ok(Quorum {
             leader_id: log.leader_id.0,
             leader_epoch: log.leader_epoch,
             high_watermark: log.high_watermark,
             members: voters.chain(log.observers.into_iter().map(member(false))).collect(),
+            listeners: listeners.collect(),
         })
     }
 

@@ -8,6 +8,7 @@ use bytes::{Bytes, BytesMut};
 use chronik_env::net::{Net, Stream};
 use chronik_protocol::request::{self, Request};
 use chronik_tls::Connector;
+use futures_util::FutureExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// The maximum response size in bytes. It limits the memory that a faulty or malicious broker can make the client
@@ -22,8 +23,8 @@ pub enum CallError {
     Io(#[from] io::Error),
     /// The broker closed the connection instead of responding.
     #[error(
-        "the broker closed the connection, possibly because it requires authentication or has lost contact with \
-         the cluster; check the broker's log for the reason"
+        "the broker closed the connection; it may be stopping, isolated from the cluster or out of disk space, and \
+         its log has the reason"
     )]
     Closed,
     /// The request cannot be encoded in the chosen API version.
@@ -82,6 +83,11 @@ impl Connection {
     /// Returns an I/O error if the TLS handshake fails.
     pub async fn with_tls(self, tls: &Connector, host: &str) -> io::Result<Self> {
         Ok(Connection { stream: tls.connect(self.stream, host).await?, ..self })
+    }
+
+    /// Returns whether the broker has closed this connection while no request was in flight. Does not wait.
+    pub(crate) fn was_closed_while_idle(&mut self) -> bool {
+        self.in_flight.is_empty() && self.stream.read(&mut [0]).now_or_never().is_some()
     }
 
     /// Sends a request in the given API version and waits for the response.

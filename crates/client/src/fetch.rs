@@ -22,7 +22,7 @@ pub type TopicPartition = (String, i32);
 /// The backoff between leader lookups for unavailable partitions.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// The first Fetch version that identifies topics by ID instead of by name (KIP-516).
-const MIN_TOPIC_ID_VERSION: i16 = 13;
+pub(crate) const MIN_TOPIC_ID_VERSION: i16 = 13;
 /// The limit on the decompressed size of one record batch (1 GiB).
 const DECOMPRESSION_LIMITS: Limits = Limits { max_output_bytes: 1 << 30 };
 
@@ -364,7 +364,7 @@ async fn receive(client: &mut Client, leader: i32, version: i16) -> Result<Fetch
 
 /// Decodes the records at or after `position` from the complete batches in `bytes`, and advances `position` past those
 /// batches. Skips control batches and the records of the `aborted` transactions.
-fn decode_batches(
+pub(crate) fn decode_batches(
     mut bytes: Bytes,
     position: &mut i64,
     mut aborted: Vec<AbortedTransaction>,

@@ -101,18 +101,28 @@ impl Client {
         let brokers = self.metadata(Some(&[]), false).await?.brokers;
         let mut groups = Vec::new();
         for broker in brokers {
-            let response = self.broker(broker.id).await?.call(&ListGroupsRequest::default()).await?;
-            check_error(response.error_code, None)?;
-            groups.extend(response.groups.into_iter().map(|g| ListedGroup {
-                group: g.group_id.to_string(),
-                group_type: g.group_type.to_lowercase(),
-                protocol_type: g.protocol_type.to_string(),
-                state: g.group_state.to_string(),
-                coordinator: broker.id,
-            }));
+            groups.extend(self.list_groups_of(broker.id).await?);
         }
         groups.sort_by(|a, b| a.group.cmp(&b.group));
         Ok(groups)
+    }
+
+    /// Lists the groups that one broker coordinates.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the broker is unreachable or rejects the ListGroups request.
+    pub async fn list_groups_of(&mut self, broker: i32) -> Result<Vec<ListedGroup>, ClientError> {
+        let response = self.call_broker(broker, &ListGroupsRequest::default()).await?;
+        check_error(response.error_code, None)?;
+        let groups = response.groups.into_iter().map(|g| ListedGroup {
+            group: g.group_id.to_string(),
+            group_type: g.group_type.to_lowercase(),
+            protocol_type: g.protocol_type.to_string(),
+            state: g.group_state.to_string(),
+            coordinator: broker,
+        });
+        Ok(groups.collect())
     }
 
     /// Describes a group that uses either the classic protocol or the consumer protocol (KIP-848).
@@ -348,7 +358,7 @@ fn assigned_partitions(assignment: Assignment) -> Vec<TopicPartition> {
     topics.flat_map(|t| t.partitions.into_iter().map(move |p| (t.topic_name.to_string(), p))).collect()
 }
 
-fn group_by_topic(partitions: &[TopicPartition]) -> BTreeMap<String, Vec<i32>> {
+pub(crate) fn group_by_topic(partitions: &[TopicPartition]) -> BTreeMap<String, Vec<i32>> {
     let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for (topic, partition) in partitions {
         topics.entry(topic.clone()).or_default().push(*partition);

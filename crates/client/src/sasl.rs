@@ -3,7 +3,7 @@
 use chronik_config::Password;
 use chronik_env::random::Random;
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use chronik_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest, SaslHandshakeResponse};
 use chronik_security::sasl::{ClientExchange, Mechanism};
 use chronik_security::scram::ScramError;
 
@@ -45,9 +45,12 @@ impl SaslCredentials {
         let handshake = SaslHandshakeRequest::default().with_mechanism(str_bytes(self.mechanism.name()));
         let response = connection.call(&handshake, HANDSHAKE_VERSION).await?;
         if response.error_code == ErrorCode::UnsupportedSaslMechanism.code() {
-            let enabled: Vec<&str> = response.mechanisms.iter().map(|name| &**name).collect();
-            let message =
-                format!("the broker supports only the SASL mechanisms {}, not {}", enabled.join(", "), self.mechanism);
+            let enabled = mechanism_list(&response);
+            let message = format!("the broker supports only the SASL mechanisms {enabled}, not {}", self.mechanism);
+            return Err(ApiError { code: response.error_code, message: Some(message) }.into());
+        }
+        if response.error_code == ErrorCode::IllegalSaslState.code() {
+            let message = "this port does not use SASL: set security.protocol to PLAINTEXT or SSL".to_owned();
             return Err(ApiError { code: response.error_code, message: Some(message) }.into());
         }
         check_error(response.error_code, None)?;
@@ -61,6 +64,17 @@ impl SaslCredentials {
         }
         Ok(())
     }
+}
+
+/// Returns the mechanisms that the listener accepts, or `None` if it does not use SASL or does not respond. The broker
+/// then closes the connection.
+pub(crate) async fn enabled_mechanisms(connection: &mut Connection) -> Option<String> {
+    let response = connection.call(&SaslHandshakeRequest::default(), HANDSHAKE_VERSION).await.ok()?;
+    (response.error_code == ErrorCode::UnsupportedSaslMechanism.code()).then(|| mechanism_list(&response))
+}
+
+fn mechanism_list(response: &SaslHandshakeResponse) -> String {
+    response.mechanisms.iter().map(|name| &**name).collect::<Vec<_>>().join(", ")
 }
 
 async fn exchange_token(connection: &mut Connection, token: Vec<u8>) -> Result<Vec<u8>, SaslAuthError> {

@@ -60,6 +60,26 @@ impl Client {
         &mut self,
         open_for: Option<Duration>,
     ) -> Result<Vec<ListedTransaction>, ClientError> {
+        let mut listed = Vec::new();
+        for broker in self.metadata(Some(&[]), false).await?.brokers {
+            listed.extend(self.list_transactions_of(broker.id, open_for).await?);
+        }
+        listed.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+        // Two brokers can list the same ID while its coordinator changes.
+        listed.dedup_by(|a, b| a.transactional_id == b.transactional_id);
+        Ok(listed)
+    }
+
+    /// Lists the transactional IDs that one broker coordinates, filtered as in [`Client::list_transactions`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the broker is unreachable or rejects the ListTransactions request.
+    pub async fn list_transactions_of(
+        &mut self,
+        broker: i32,
+        open_for: Option<Duration>,
+    ) -> Result<Vec<ListedTransaction>, ClientError> {
         let mut request = ListTransactionsRequest::default();
         let mut min_version = 0;
         if let Some(duration) = open_for {
@@ -69,22 +89,15 @@ impl Client {
                 min_version = 1;
             }
         }
-        let brokers = self.metadata(Some(&[]), false).await?.brokers;
-        let mut listed = Vec::new();
-        for broker in brokers {
-            let response = self.broker(broker.id).await?.call_with(min_version..=2, |_| request.clone()).await?;
-            check_error(response.error_code, None)?;
-            listed.extend(response.transaction_states.into_iter().map(|t| ListedTransaction {
-                transactional_id: t.transactional_id.to_string(),
-                state: t.transaction_state.to_string(),
-                producer_id: t.producer_id,
-                coordinator: broker.id,
-            }));
-        }
-        listed.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
-        // Two brokers can list the same ID while its coordinator changes.
-        listed.dedup_by(|a, b| a.transactional_id == b.transactional_id);
-        Ok(listed)
+        let response = self.broker(broker).await?.call_with(min_version..=2, |_| request).await?;
+        check_error(response.error_code, None)?;
+        let listed = response.transaction_states.into_iter().map(|t| ListedTransaction {
+            transactional_id: t.transactional_id.to_string(),
+            state: t.transaction_state.to_string(),
+            producer_id: t.producer_id,
+            coordinator: broker,
+        });
+        Ok(listed.collect())
     }
 
     /// Describes a transactional ID.
