@@ -81,7 +81,7 @@ fn format_leaderless(leaderless: &[LeaderlessPartition]) -> String {
     if stale > 0 {
         text += &format!(
             "  {stale} with a surviving out-of-sync replica: {stale_names}\n\
-                 \x20   To make that replica the leader, run kafka-leader-election.sh --election-type unclean.\n\
+                 \x20   To make that replica the leader, run `chronik partition elect --unclean`.\n\
                  \x20   Records that the replica does not have are then permanently lost.\n"
         );
     }

@@ -225,7 +225,7 @@ async fn run_add(common: &CommonArgs, acls: &[AclBinding]) -> Result<(), CliErro
     report.print(common.output)
 }
 
-fn acl_report(mut acls: Vec<AclBinding>) -> Report {
+pub fn acl_report(mut acls: Vec<AclBinding>) -> Report {
     acls.sort();
     let mut report = Report::new(COLUMNS);
     acls.iter().for_each(|acl| report.add_row(cells(acl)));

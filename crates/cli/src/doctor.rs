@@ -25,10 +25,7 @@ pub struct Args {
 pub async fn run(args: Args) -> Result<(), CliError> {
     let mut client = args.common.client()?;
     let mut report = Report::new(&["step", "address", "resolves_to", "answers", "finding"]);
-    let metadata = match client.metadata(Some(&[]), false).await {
-        Ok(metadata) => metadata,
-        Err(e) => return Err(CliError::Failed(format!("{e}. {}", connection_hint(&e.to_string())))),
-    };
+    let metadata = client.metadata(Some(&[]), false).await?;
     let bootstrap = client.any_broker().await?.address().clone();
     check_address(&client, &mut report, "bootstrap", &bootstrap, None).await;
     for broker in &metadata.brokers {
@@ -53,16 +50,6 @@ pub async fn run(args: Args) -> Result<(), CliError> {
         return Err(CliError::Failed("the metadata response lists no brokers".into()));
     }
     report.print(args.common.output)
-}
-
-fn connection_hint(reason: &str) -> &'static str {
-    if reason.contains("refused") {
-        "The host refused the connection. Check that the broker is running and listening on this address and port."
-    } else if reason.contains("resolved") {
-        "The host name does not resolve on this machine. Check its spelling, or use an IP address."
-    } else {
-        "Check whether a firewall blocks the connection, or whether the port expects another protocol, such as TLS."
-    }
 }
 
 /// Resolves `address`, connects to it, requests its API versions, and adds the outcome to `report`. `bootstrap_address`
@@ -102,10 +89,9 @@ async fn check_address(
             let message = match bootstrap_address {
                 Some(bootstrap) => format!(
                     "{e}. Clients that bootstrap from {bootstrap} are directed to this advertised address and cannot \
-                     connect. {}",
-                    connection_hint(&e.to_string())
+                     connect."
                 ),
-                None => format!("{e}. {}", connection_hint(&e.to_string())),
+                None => e.to_string(),
             };
             report.add_failure(name, &message);
         }

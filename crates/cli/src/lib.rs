@@ -29,6 +29,7 @@ pub mod cluster;
 mod common;
 pub mod config;
 mod consume;
+mod debug;
 mod disk_space;
 mod doctor;
 mod error;
@@ -38,6 +39,7 @@ mod input;
 pub mod kafka;
 mod meta;
 mod node;
+mod partition;
 mod perf;
 mod produce;
 mod profile;
@@ -64,6 +66,8 @@ pub use crate::report::{Output, Report, print_json};
 pub enum Command {
     /// Manage topics and their partitions, offsets and records
     Topic(topic::Args),
+    /// Manage the leaders and replicas of partitions
+    Partition(partition::Args),
     /// Produce each line of standard input as a record
     Produce(produce::Args),
     /// Consume records and print them
@@ -86,6 +90,8 @@ pub enum Command {
     Ready(ready::Args),
     /// Diagnose why clients cannot connect or produce to a broker
     Doctor(doctor::Args),
+    /// Collect diagnostic information for a bug report or an incident
+    Debug(debug::Args),
     /// Measure throughput and latency
     Perf(perf::Args),
     /// Inspect a data directory without starting a broker
@@ -98,6 +104,7 @@ impl Command {
     fn output(&self) -> Output {
         match self {
             Command::Topic(args) => args.common.output,
+            Command::Partition(args) => args.common.output,
             Command::Produce(args) => args.common.output,
             Command::Consume(args) => args.common.output,
             Command::Group(args) => args.common.output,
@@ -109,6 +116,7 @@ impl Command {
             Command::Balance(args) => args.common.output,
             Command::Ready(args) => args.common.output,
             Command::Doctor(args) => args.common.output,
+            Command::Debug(args) => args.common.output,
             Command::Perf(args) => args.common.output,
             Command::Storage(args) => args.output,
             Command::Meta(args) => args.output,
@@ -124,6 +132,7 @@ pub fn run(command: Command) -> u8 {
         block_on(async move {
             match command {
                 Command::Topic(args) => topic::run(args).await,
+                Command::Partition(args) => partition::run(args).await,
                 Command::Produce(args) => produce::run(args).await,
                 Command::Consume(args) => consume::run(args).await,
                 Command::Group(args) => group::run(args).await,
@@ -135,6 +144,7 @@ pub fn run(command: Command) -> u8 {
                 Command::Balance(args) => balance::run(args).await,
                 Command::Ready(args) => ready::run(args).await,
                 Command::Doctor(args) => doctor::run(args).await,
+                Command::Debug(args) => debug::run(args).await,
                 Command::Perf(args) => perf::run(args).await,
                 Command::Storage(args) => storage::run(args),
                 Command::Meta(args) => meta::run(args),

@@ -61,7 +61,7 @@ pub struct Args {
     #[arg(short = 'Z', long)]
     null: bool,
     /// Use this timestamp for all records [default: the current time]
-    #[arg(long, value_name = "TIME", value_parser = timestamp::parse)]
+    #[arg(long, value_name = "TIME", value_parser = timestamp::parse, allow_hyphen_values = true)]
     timestamp: Option<i64>,
 }
 

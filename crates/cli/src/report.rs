@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use chronik_client::ApiError;
 use comfy_table::{CellAlignment, Table, presets};
+use indicatif::HumanBytes;
 use serde_json::{Map, Value, json};
 
 use crate::error::CliError;
@@ -23,6 +24,8 @@ pub enum Output {
 pub struct Report {
     columns: &'static [&'static str],
     rows: Vec<Row>,
+    /// Whether the table shows the columns whose names end in `_bytes` with units.
+    has_size_units: bool,
 }
 
 struct Row {
@@ -37,7 +40,12 @@ struct Row {
 impl Report {
     /// Creates an empty report. The column names are used as JSON keys and, in uppercase, as table headers.
     pub fn new(columns: &'static [&'static str]) -> Self {
-        Report { columns, rows: Vec::new() }
+        Report { columns, rows: Vec::new(), has_size_units: false }
+    }
+
+    /// Makes the table show each column named `NAME_bytes` as `NAME`, with units such as MiB. JSON keeps the bytes.
+    pub fn with_size_units(self) -> Self {
+        Report { has_size_units: true, ..self }
     }
 
     /// Appends a row for a successful item. `cells` must contain one value for each column.
@@ -130,7 +138,9 @@ impl Report {
     pub fn table(&self) -> String {
         let mut table = Table::new();
         table.load_preset(presets::NOTHING);
-        table.set_header(self.columns.iter().map(|column| column.to_uppercase().replace('_', "-")));
+        let size_name = |column: &'static str| column.strip_suffix("_bytes").filter(|_| self.has_size_units);
+        let names = self.columns.iter().map(|column| size_name(column).unwrap_or(column));
+        table.set_header(names.map(|name| name.to_uppercase().replace('_', "-")));
         let visible_rows: Vec<_> = self.rows.iter().filter(|row| row.has_data).map(|row| &row.cells).collect();
         if visible_rows.is_empty() && !self.rows.is_empty() {
             return String::new();
@@ -142,7 +152,10 @@ impl Report {
             column.set_cell_alignment(if is_numeric { CellAlignment::Right } else { CellAlignment::Left });
         }
         for cells in visible_rows {
-            table.add_row(cells.iter().map(self::format_cell));
+            table.add_row(self.columns.iter().zip(cells).map(|(column, cell)| match size_name(column) {
+                Some(_) => format_size(cell.as_u64()),
+                None => format_cell(cell),
+            }));
         }
         let lines: Vec<String> = table.lines().map(|line| line.trim_end().to_owned() + "\n").collect();
         lines.concat()
@@ -162,6 +175,11 @@ pub fn format_cell(value: &Value) -> String {
         Value::Array(values) => values.iter().map(format_cell).collect::<Vec<_>>().join(","),
         other => other.to_string(),
     }
+}
+
+/// Formats a number of bytes with a unit, such as `1.50 MiB`, or as `-` if it is unknown.
+pub fn format_size(bytes: Option<u64>) -> String {
+    bytes.map_or("-".into(), |bytes| HumanBytes(bytes).to_string())
 }
 
 fn item_name(cells: &[Value]) -> String {

@@ -2,6 +2,7 @@
 
 import json
 import re
+import subprocess
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -331,6 +332,29 @@ def test_describe_quorum(tools: Tools) -> None:
     output = tools.run(f"{TOOLS}.MetadataQuorumCommand", "describe", "--replication")
     expect_output(output, "LastCaughtUpTimestamp")
     assert len(re.findall(r"^\d+\s.*\sLeader\s*$", output, re.MULTILINE)) == 1
+
+
+def test_chronik_prints_what_the_java_tools_print(tools: Tools, binary: Path, topic: str) -> None:
+    def outputs(java_class: str, script: str, *args: str) -> list[tuple[int, str]]:
+        arguments = ["--bootstrap-server", tools.bootstrap, *args]
+        java = subprocess.run([*tools.java, java_class, *arguments], capture_output=True, text=True, timeout=TIMEOUT_S)
+        ours = subprocess.run([script, *arguments], executable=binary, capture_output=True, text=True, timeout=TIMEOUT_S)
+        return [(result.returncode, result.stdout) for result in (java, ours)]
+
+    def stable(text: str) -> list[str]:
+        """Masks the offsets and times, which change between two calls, and sorts what Java prints in hash order."""
+        text = re.sub(r"(?<=[ \t])\d+( ms ago)? *(?=[\t\n])", lambda number: f"N{number[1] or ''}", text)
+        return sorted(re.split(r',?(\{"partition":[^}]*\})', text))
+
+    for java_class, script, args in [
+        (ELECT, "kafka-leader-election.sh", f"--election-type unclean --topic {topic} --partition 0"),
+        (ELECT, "kafka-leader-election.sh", f"--election-type preferred --topic {topic} --partition 9"),
+        (f"{TOOLS}.LogDirsCommand", "kafka-log-dirs.sh", f"--describe --topic-list {topic}"),
+        (f"{TOOLS}.MetadataQuorumCommand", "kafka-metadata-quorum.sh", "describe --status"),
+        (f"{TOOLS}.MetadataQuorumCommand", "kafka-metadata-quorum.sh", "describe --replication --human-readable"),
+    ]:
+        (java_status, expected), (status, actual) = outputs(java_class, script, *args.split())
+        assert (status, stable(actual)) == (java_status, stable(expected)), f"{script} {args}:\n{actual}\n{expected}"
 
 
 def test_get_cluster_id_and_unregister_unknown_broker(tools: Tools) -> None:

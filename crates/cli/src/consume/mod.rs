@@ -1,6 +1,7 @@
 //! `chronik consume`: prints records to standard output, reading either directly from partitions or as a member of a
 //! consumer group.
 
+pub mod metadata_log;
 mod reader;
 mod topics;
 
@@ -9,7 +10,10 @@ use std::time::Duration;
 
 use chronik_client::{Client, FetchedRecord, GroupMember, GroupOptions, Isolation};
 use chronik_env::real::{self, StopSignal};
+use chronik_metadata::controller::META_TOPIC;
+use chronik_protocol::records::Record;
 use clap::Args as ClapArgs;
+use serde_json::Value;
 use tokio::time::Instant;
 
 use self::reader::Reader;
@@ -29,7 +33,7 @@ const METADATA_REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 pub struct Args {
     #[command(flatten)]
     pub common: CommonArgs,
-    /// Topics or partitions to consume
+    /// Topics or partitions to consume. The records of __meta are printed as decoded metadata records
     #[arg(required = true, value_name = "TOPIC[:PARTITION]")]
     topics: Vec<String>,
     /// Consume only this partition of each topic
@@ -45,8 +49,8 @@ pub struct Args {
     /// Consume as a member of this consumer group and commit offsets
     #[arg(short, long, conflicts_with = "partition")]
     group: Option<String>,
-    /// Start at this position: beginning, end, OFFSET, -COUNT (that many offsets before the end) or @TIME. With
-    /// --group, applies only to partitions without a committed offset
+    /// Start at this position: beginning, end, OFFSET, -COUNT (that many offsets before the end), a relative time
+    /// such as -5m, or @TIME. With --group, applies only to partitions without a committed offset
     #[arg(short = 'o', long, default_value = "beginning", value_parser = StartPosition::parse, allow_hyphen_values = true)]
     from: StartPosition,
     /// Exit after this many records
@@ -91,8 +95,15 @@ impl StartPosition {
                 if let Some(time) = text.strip_prefix('@') {
                     return timestamp::parse(time).map(StartPosition::Time);
                 }
-                let expected =
-                    || format!("invalid start position {text:?}: expected beginning, end, OFFSET, -COUNT or @TIME");
+                if text.starts_with('-') && text.ends_with(char::is_alphabetic) {
+                    return timestamp::parse(text).map(StartPosition::Time);
+                }
+                let expected = || {
+                    format!(
+                        "invalid start position {text:?}: expected beginning, end, OFFSET, -COUNT, a relative time \
+                         such as -5m, or @TIME"
+                    )
+                };
                 match text.strip_prefix('-') {
                     Some(count) => count.parse().ok().filter(|c| *c >= 0).map(StartPosition::Last).ok_or_else(expected),
                     None => text.parse().ok().filter(|o| *o >= 0).map(StartPosition::Offset).ok_or_else(expected),
@@ -139,10 +150,17 @@ pub async fn run(args: Args) -> Result<(), CliError> {
     if as_json && args.format.is_some() {
         return Err(CliError::Usage("--format cannot be combined with --output json".into()));
     }
+    let has_format = args.format.is_some();
     let format = args.format.map_or_else(|| Format::parse("%s\\n"), Ok).map_err(CliError::Usage)?;
-    let mut print = move |mut out: &mut dyn Write, topic: &str, partition: i32, record: &FetchedRecord| match as_json {
-        true => writeln!(out, "{}", format::json(topic, partition, record)),
-        false => format.write(&mut out, topic, partition, record),
+    let mut print = move |mut out: &mut dyn Write, topic: &str, partition: i32, record: &FetchedRecord| match topic {
+        META_TOPIC if as_json => metadata_log::decode(record).iter().try_for_each(|object| writeln!(out, "{object}")),
+        META_TOPIC if has_format => {
+            let value = Some(Value::from(metadata_log::decode(record)).to_string().into());
+            format.write(&mut out, topic, partition, &Record { value, ..record.record.clone() })
+        }
+        META_TOPIC => metadata_log::write_text(out, record),
+        _ if as_json => writeln!(out, "{}", format::json(topic, partition, record)),
+        _ => format.write(&mut out, topic, partition, record),
     };
     match args.group {
         Some(group) => {

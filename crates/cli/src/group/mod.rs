@@ -1,5 +1,7 @@
 //! `chronik group`: lists, describes and deletes consumer groups, shows their lag, and resets their offsets.
 
+mod lag;
+mod record_times;
 mod reset;
 pub mod state;
 
@@ -27,8 +29,8 @@ enum Command {
     List,
     /// Show the members, committed offsets and lag of consumer groups
     Describe(Describe),
-    /// Show the total lag of consumer groups for each topic
-    Lag(Lag),
+    /// Show the lag of consumer groups for each topic, in records and in seconds
+    Lag(lag::Lag),
     /// Reset a group's committed offsets. The group must have no active members
     Reset(reset::Reset),
     /// Delete consumer groups, or only their committed offsets for some topics
@@ -39,13 +41,6 @@ enum Command {
 struct Describe {
     /// Groups to describe
     #[arg(required = true, value_name = "GROUP")]
-    groups: Vec<String>,
-}
-
-#[derive(Debug, ClapArgs)]
-struct Lag {
-    /// Groups to show [default: all]
-    #[arg(value_name = "GROUP")]
     groups: Vec<String>,
 }
 
@@ -65,7 +60,7 @@ pub async fn run(args: Args) -> Result<(), CliError> {
     match args.command {
         Command::List => run_list(&mut client, output).await,
         Command::Describe(describe) => run_describe(&mut client, output, &describe).await,
-        Command::Lag(lag) => run_lag(&mut client, output, &lag).await,
+        Command::Lag(lag) => lag.run(&mut client, output).await,
         Command::Reset(reset) => reset.run(&mut client, output).await,
         Command::Delete(delete) => run_delete(&mut client, output, &delete).await,
     }
@@ -168,47 +163,6 @@ fn describe_json(group: &GroupDescription, progress: &[PartitionProgress]) -> Va
         "members": group.members.iter().map(member).collect::<Vec<_>>(),
         "offsets": progress.iter().map(offset).collect::<Vec<_>>(), "error": null,
     })
-}
-
-async fn run_lag(client: &mut Client, output: Output, args: &Lag) -> Result<(), CliError> {
-    let groups = match args.groups.is_empty() {
-        false => args.groups.clone(),
-        true => client.list_groups().await?.into_iter().map(|g| g.group).collect(),
-    };
-    let mut report = Report::new(&["group", "state", "topic", "partitions", "lag"]);
-    for name in groups {
-        let group = match client.describe_group(&name).await {
-            Ok(group) => group,
-            Err(ClientError::Api(e)) => {
-                report.add_api_error(vec![json!(name)], &e);
-                continue;
-            }
-            Err(e) => return Err(e.into()),
-        };
-        // Each entry is (topic, partition count, total lag). The total is `None` if any partition has no committed
-        // offset.
-        let mut topics: Vec<(String, usize, Option<i64>)> = Vec::new();
-        for p in group_progress(client, &group).await? {
-            if let Err(e) = &p.end {
-                report.add_api_error(vec![json!(name), json!(group.state), json!(p.topic), json!(1)], e);
-                continue;
-            }
-            match topics.iter_mut().find(|(topic, _, _)| *topic == p.topic) {
-                Some(topic) => {
-                    topic.1 += 1;
-                    topic.2 = topic.2.zip(p.lag()).map(|(sum, lag)| sum + lag);
-                }
-                None => topics.push((p.topic.clone(), 1, p.lag())),
-            }
-        }
-        if topics.is_empty() {
-            report.add_row(vec![json!(name), json!(group.state), Value::Null, json!(0), json!(0)]);
-        }
-        for (topic, partitions, lag) in topics {
-            report.add_row(vec![json!(name), json!(group.state), json!(topic), json!(partitions), json!(lag)]);
-        }
-    }
-    report.print(output)
 }
 
 async fn run_delete(client: &mut Client, output: Output, args: &Delete) -> Result<(), CliError> {

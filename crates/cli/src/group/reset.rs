@@ -21,8 +21,9 @@ pub struct Reset {
     /// Reset only this topic or partition [default: all partitions with a committed offset]
     #[arg(long = "topic", value_name = "TOPIC[:PARTITION]")]
     topics: Vec<String>,
-    /// Reset to earliest, latest, an OFFSET, or the first record at or after a time such as 2026-11-27T08:00:00Z
-    #[arg(long, group = "target", value_name = "WHERE", value_parser = parse_target)]
+    /// Reset to earliest, latest, an OFFSET, or the first record at or after a time such as -5m or
+    /// 2026-11-27T08:00:00Z
+    #[arg(long, group = "target", value_name = "WHERE", value_parser = parse_target, allow_hyphen_values = true)]
     to: Option<ResetTarget>,
     /// Shift the committed offsets forward by COUNT, or backward if COUNT is negative
     #[arg(long, group = "target", value_name = "COUNT", allow_negative_numbers = true)]

@@ -30,7 +30,12 @@ pub fn message(error: &ApiError) -> String {
 /// Formats an error as a Java exception, such as `org.apache.kafka.common.errors.GroupIdNotFoundException: The group id
 /// does not exist.`
 pub fn exception(error: &ApiError) -> String {
-    format!("org.apache.kafka.common.errors.{}: {}", class(error), message(error))
+    format!("{}: {}", class_name(error), message(error))
+}
+
+/// Returns the qualified name of the Java exception class for an error.
+pub fn class_name(error: &ApiError) -> String {
+    format!("org.apache.kafka.common.errors.{}", class(error))
 }
 
 fn class(error: &ApiError) -> String {
@@ -41,6 +46,10 @@ fn class(error: &ApiError) -> String {
         Some(ErrorCode::RequestTimedOut) => "TimeoutException".into(),
         Some(ErrorCode::GroupSubscribedToTopic) => "GroupSubscribedToTopicException".into(),
         Some(ErrorCode::InvalidTopicException) => "InvalidTopicException".into(),
+        Some(ErrorCode::KafkaStorageError) => "KafkaStorageException".into(),
+        Some(ErrorCode::ClusterAuthorizationFailed) => "ClusterAuthorizationException".into(),
+        Some(ErrorCode::TopicAuthorizationFailed) => "TopicAuthorizationException".into(),
+        Some(ErrorCode::GroupAuthorizationFailed) => "GroupAuthorizationException".into(),
         _ => {
             let mut class: String = error.name().split('_').map(capitalize).collect();
             class.push_str("Exception");

@@ -12,6 +12,9 @@ mod delete_records;
 mod errors;
 mod get_offsets;
 mod groups;
+mod leader_election;
+mod log_dirs;
+mod metadata_quorum;
 mod producer;
 mod topics;
 
@@ -84,6 +87,9 @@ pub fn run(args: &[OsString]) -> Option<u8> {
         "kafka-consumer-groups" => run_tool(args, groups::run),
         "kafka-broker-api-versions" => run_tool(args, broker_api_versions::run),
         "kafka-configs" => run_tool(args, configs::run),
+        "kafka-leader-election" => run_tool(args, leader_election::run),
+        "kafka-log-dirs" => run_tool(args, log_dirs::run),
+        "kafka-metadata-quorum" => run_tool(args, metadata_quorum::run),
         "kafka-acls" => run_tool(args, acls::run),
         "kafka-get-offsets" => run_tool(args, get_offsets::run),
         "kafka-delete-records" => run_tool(args, delete_records::run),

@@ -2,6 +2,9 @@
 //! records.
 
 mod offsets;
+mod sizes;
+
+use std::collections::BTreeMap;
 
 use chronik_client::{
     ApiError, Client, ClientError, ConfigChange, Metadata, NewTopic, Reassignment, ReassignmentTarget, Resource,
@@ -11,11 +14,13 @@ use chronik_protocol::error::ErrorCode;
 use chronik_storage::partition_metadata::encode_id;
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Map, Value, json};
+use tokio::time::timeout;
 
-use crate::common::{CommonArgs, parse_key_value};
+use self::sizes::ReplicaSizes;
+use crate::common::{CommonArgs, NODE_QUERY_TIMEOUT, parse_key_value};
 use crate::error::CliError;
 use crate::replicas::ReplicaPlanner;
-use crate::report::{Output, Report, print_json, print_line};
+use crate::report::{Output, Report, format_size, print_json, print_line};
 
 pub use offsets::query_offsets;
 
@@ -41,9 +46,9 @@ enum Command {
     /// Restore topics that are missing from the cluster metadata, using the partition data left on disk (stray
     /// partitions)
     Restore(Restore),
-    /// List topics
+    /// List topics and their sizes on disk
     List(List),
-    /// Show the partitions and config overrides of topics
+    /// Show the partitions, sizes and config overrides of topics
     Describe(Describe),
     /// Add partitions to topics, or change their replication factor or configs
     Alter(Alter),
@@ -207,11 +212,16 @@ fn non_negative_or_null(number: i32) -> Value {
 }
 
 async fn run_list(client: &mut Client, output: Output, args: &List) -> Result<(), CliError> {
-    let metadata = client.metadata(None, false).await?;
-    let mut report = Report::new(&["topic", "partitions", "replication_factor", "internal"]);
-    for topic in metadata.valid_topics().filter(|topic| args.internal || !topic.internal) {
+    let mut metadata = client.metadata(None, false).await?;
+    metadata.topics.retain(|(_, topic)| topic.as_ref().is_ok_and(|topic| args.internal || !topic.internal));
+    let sizes = ReplicaSizes::query(client, &metadata).await;
+    let columns = &["topic", "partitions", "replication_factor", "internal", "size_bytes", "disk_usage_bytes"];
+    let mut report = Report::new(columns).with_size_units();
+    for topic in metadata.valid_topics() {
         let factor = topic.partitions.first().map_or(0, |p| p.replicas.len());
-        report.add_row(vec![json!(topic.name), json!(topic.partitions.len()), json!(factor), json!(topic.internal)]);
+        let mut cells = vec![json!(topic.name), json!(topic.partitions.len()), json!(factor), json!(topic.internal)];
+        cells.extend([json!(sizes.topic(topic)), json!(sizes.disk_usage(topic))]);
+        report.add_row(cells);
     }
     report.print(output)
 }
@@ -230,19 +240,25 @@ async fn run_describe(client: &mut Client, output: Output, args: &Describe) -> R
     let metadata = fetch_metadata(client, &args.names).await?;
     let mut failures = Report::new(&["topic"]);
     let mut documents = Vec::new();
-    // If listing the reassignments fails, the topics are still shown, without reassignment details.
-    let reassignments = client.reassignments().await.unwrap_or_default();
+    let mut configs = BTreeMap::new();
+    for topic in metadata.valid_topics() {
+        let resource = Resource { kind: ResourceType::Topic, name: topic.name.clone() };
+        let overrides = client.describe_configs(&resource, None).await?.into_iter();
+        let overrides = overrides.filter(|c| c.source == DYNAMIC_TOPIC_CONFIG).map(|c| (c.name, json!(c.value)));
+        configs.insert(&topic.name, overrides.collect::<Map<_, _>>());
+    }
+    let sizes = ReplicaSizes::query(client, &metadata);
+    let (sizes, reassignments) = tokio::join!(sizes, timeout(NODE_QUERY_TIMEOUT, client.reassignments()));
+    // If the controller hangs or denies the request, the topics are still shown, without reassignment details.
+    let reassignments = reassignments.ok().and_then(Result::ok).unwrap_or_default();
     for (name, topic) in &metadata.topics {
         match topic {
             Ok(topic) => {
-                let resource = Resource { kind: ResourceType::Topic, name: name.clone() };
-                let configs = client.describe_configs(&resource, None).await?;
-                let overrides = configs.into_iter().filter(|c| c.source == DYNAMIC_TOPIC_CONFIG);
-                let overrides: Map<String, Value> = overrides.map(|c| (c.name, json!(c.value))).collect();
+                let overrides = configs.remove(name).unwrap_or_default();
                 if output == Output::Table {
-                    describe_table(topic, &overrides, &reassignments)?;
+                    describe_table(topic, &overrides, &reassignments, &sizes)?;
                 }
-                documents.push(describe_json(topic, overrides, &reassignments));
+                documents.push(describe_json(topic, overrides, &reassignments, &sizes));
             }
             Err(e) => {
                 failures.add_api_error(vec![json!(name)], e);
@@ -270,20 +286,24 @@ fn describe_table(
     topic: &TopicInfo,
     configs: &Map<String, Value>,
     reassignments: &[Reassignment],
+    sizes: &ReplicaSizes,
 ) -> Result<(), CliError> {
     let configs = configs.iter().map(|(key, value)| format!("{key}={}", crate::report::format_cell(value)));
     let configs = configs.collect::<Vec<_>>().join(",");
     let configs = if configs.is_empty() { "-".to_owned() } else { configs };
-    print_line(&format!("{}  id {}  configs {configs}", topic.name, encode_id(topic.id)))?;
-    let columns = &["partition", "leader", "epoch", "replicas", "isr", "offline", "adding", "removing"];
-    let mut report = Report::new(columns);
+    let (id, [size, disk_usage]) =
+        (encode_id(topic.id), [sizes.topic(topic), sizes.disk_usage(topic)].map(format_size));
+    print_line(&format!("{}  id {id}  size {size}  disk usage {disk_usage}  configs {configs}", topic.name))?;
+    let columns = &["partition", "leader", "epoch", "replicas", "isr", "offline", "adding", "removing", "size_bytes"];
+    let mut report = Report::new(columns).with_size_units();
     for p in &topic.partitions {
         let leader = if p.leader < 0 { Value::Null } else { json!(p.leader) };
         let epoch = if p.leader_epoch < 0 { Value::Null } else { json!(p.leader_epoch) };
         let lists = [&p.replicas, &p.isr].map(|ids| json!(ids));
         let [adding, removing] = adding_and_removing(reassignments, topic, p.index);
         let optional_lists = [&p.offline, adding, removing].map(none_if_empty);
-        report.add_row([json!(p.index), leader, epoch].into_iter().chain(lists).chain(optional_lists).collect());
+        let cells = [json!(p.index), leader, epoch].into_iter().chain(lists).chain(optional_lists);
+        report.add_row(cells.chain([json!(sizes.partition(topic, p))]).collect());
     }
     report.print(Output::Table)?;
     print_line("")
@@ -293,17 +313,24 @@ fn none_if_empty(ids: &[i32]) -> Value {
     if ids.is_empty() { Value::Null } else { json!(ids) }
 }
 
-fn describe_json(topic: &TopicInfo, configs: Map<String, Value>, reassignments: &[Reassignment]) -> Value {
+fn describe_json(
+    topic: &TopicInfo,
+    configs: Map<String, Value>,
+    reassignments: &[Reassignment],
+    sizes: &ReplicaSizes,
+) -> Value {
     let partition = |p: &chronik_client::PartitionInfo| {
         let [adding, removing] = adding_and_removing(reassignments, topic, p.index);
         json!({
             "partition": p.index, "leader": p.leader, "leader_epoch": p.leader_epoch,
             "replicas": p.replicas, "isr": p.isr, "offline": p.offline,
             "adding": adding, "removing": removing,
+            "size_bytes": sizes.partition(topic, p), "replica_bytes": sizes.replicas(topic, p),
         })
     };
     json!({
         "topic": topic.name, "topic_id": encode_id(topic.id), "internal": topic.internal, "configs": configs,
+        "size_bytes": sizes.topic(topic), "disk_usage_bytes": sizes.disk_usage(topic),
         "partitions": topic.partitions.iter().map(partition).collect::<Vec<_>>(), "error": null,
     })
 }

@@ -17,8 +17,8 @@ pub struct Offsets {
     /// Topics or partitions to show [default: all non-internal topics]
     #[arg(value_name = "TOPIC[:PARTITION]")]
     partitions: Vec<String>,
-    /// Show only this offset: earliest, latest, max-timestamp, or the first offset at or after a time
-    #[arg(long, value_name = "WHEN", value_parser = parse_offset_spec)]
+    /// Show only this offset: earliest, latest, max-timestamp, or the first offset at or after a time such as -5m
+    #[arg(long, value_name = "WHEN", value_parser = parse_offset_spec, allow_hyphen_values = true)]
     at: Option<OffsetSpec>,
 }
 
@@ -31,8 +31,8 @@ pub struct Trim {
     /// Delete the records below this offset
     #[arg(long, group = "where", value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
     to: Option<i64>,
-    /// Delete the records before the first one whose timestamp is at or after this time
-    #[arg(long, group = "where", value_name = "TIME", value_parser = timestamp::parse)]
+    /// Delete the records before the first one whose timestamp is at or after this time, such as -7d
+    #[arg(long, group = "where", value_name = "TIME", value_parser = timestamp::parse, allow_hyphen_values = true)]
     before: Option<i64>,
     /// Delete all records
     #[arg(long, group = "where")]

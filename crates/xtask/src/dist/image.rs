@@ -23,7 +23,7 @@ const USER_ID: u32 = 1000;
 const BITNAMI_DATA: &str = "bitnami/kafka/data";
 const VOLUMES: [&str; 3] = ["etc/kafka/secrets", "mnt/shared/config", "var/lib/kafka/data"];
 /// The Kafka tools that the binary emulates if it is called as `kafka-NAME.sh`.
-const KAFKA_TOOLS: [&str; 9] = [
+const KAFKA_TOOLS: &[&str] = &[
     "acls",
     "broker-api-versions",
     "configs",
@@ -32,6 +32,9 @@ const KAFKA_TOOLS: [&str; 9] = [
     "consumer-groups",
     "delete-records",
     "get-offsets",
+    "leader-election",
+    "log-dirs",
+    "metadata-quorum",
     "topics",
 ];
 

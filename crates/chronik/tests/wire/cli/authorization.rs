@@ -28,8 +28,14 @@ fn user_is_limited_to_operations_allowed_by_acls() {
     let acls = |args: &[&str]| cli.tool(0, "kafka-acls.sh", &[&["--command-config", &admin], args].concat(), "");
     acls(&["--add", "--allow-principal", "User:ann", "--producer", "--topic", "orders"]);
     run(0, &ann, &["produce", "orders"], "one\n");
-    let output = run(0, &ann, &["topic", "list"], "").out;
-    assert!(output.contains("orders") && !output.contains("others"), "{output}");
+    let output = run(0, &ann, &["topic", "list"], "");
+    assert_eq!(output.lines()[1..], ["orders 1 1 false - -"]);
+    assert!(output.err.contains("sizes are not shown because they need Describe permission"), "{output:?}");
+    let rejected = run(1, &ann, &["partition", "elect"], "");
+    assert!(rejected.err.contains("CLUSTER_AUTHORIZATION_FAILED"), "{rejected:?}");
+    let election = ["--command-config", &ann, "--election-type", "preferred", "--all-topic-partitions"];
+    let rejected = cli.tool(1, "kafka-leader-election.sh", &election, "");
+    assert_eq!(rejected.out, "Not authorized to perform leader election\n");
     let read = ["consume", "orders", "--from", "beginning", "--exit-at-end"];
     let rejected = run(1, &ann, &read, "");
     assert!(rejected.err.contains("TOPIC_AUTHORIZATION_FAILED"), "{rejected:?}");

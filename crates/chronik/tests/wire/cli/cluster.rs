@@ -69,6 +69,8 @@ fn every_command_fails_if_broker_is_unreachable() {
         &["topic", "create", "t"],
         &["topic", "delete", "t"],
         &["topic", "offsets"],
+        &["partition", "elect"],
+        &["group", "lag", "--watch"],
         &["produce", "t"],
         &["consume", "t"],
         &["consume", "t", "-g", "g", "-e"],

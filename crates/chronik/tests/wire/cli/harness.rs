@@ -133,6 +133,11 @@ impl Cli {
         self.call(code, &self.link(tool), &args, input)
     }
 
+    /// Works like [`Cli::tool`], without `--bootstrap-server`.
+    pub fn tool_plain(&self, code: i32, tool: &str, args: &[&str]) -> CommandOutput {
+        self.call(code, &self.link(tool), args, "")
+    }
+
     /// Starts `chronik ARGS --bootstrap ADDRESS` in the background.
     pub fn spawn(&self, args: &[&str]) -> BackgroundProcess {
         self.spawn_program(&self.binary, &[], &[args, &["--bootstrap", &self.bootstrap]].concat())
@@ -153,6 +158,15 @@ impl Cli {
     /// Starts the binary in the background under the name of a Kafka tool.
     pub fn spawn_tool(&self, tool: &str, args: &[&str]) -> BackgroundProcess {
         self.spawn_program(&self.link(tool), &[], &[&["--bootstrap-server", &self.bootstrap], args].concat())
+    }
+
+    /// Starts `command` in the background. Returns it and the path of the file `node.log`, which receives its output.
+    pub fn spawn_with_log(&self, mut command: Command) -> (BackgroundProcess, String) {
+        let out = self.temp_dir.join("node.log");
+        let log = File::create(&out).expect("file should be accessible");
+        command.stdin(Stdio::null()).stdout(log.try_clone().expect("file should be accessible")).stderr(log);
+        let path = out.display().to_string();
+        (BackgroundProcess { child: command.spawn().expect("chronik should launch"), out }, path)
     }
 
     fn spawn_program(&self, program: &Path, variables: &[(&str, &str)], args: &[&str]) -> BackgroundProcess {

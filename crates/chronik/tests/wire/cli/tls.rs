@@ -15,20 +15,20 @@ fn test_file(name: &str) -> String {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/tls/testdata").join(name).display().to_string()
 }
 
-fn keystore(name: &str) -> String {
+pub fn keystore(name: &str) -> String {
     format!("ssl.keystore.location={}\nssl.keystore.password=storepass\nssl.key.password=keypass1\n", test_file(name))
 }
 
-fn truststore(name: &str) -> String {
+pub fn truststore(name: &str) -> String {
     format!("ssl.truststore.location={}\nssl.truststore.password=storepass\n", test_file(name))
 }
 
-fn broker(settings: &str) -> Broker {
+pub fn broker(settings: &str) -> Broker {
     let settings: Vec<&str> = [TLS].into_iter().chain(settings.lines()).collect();
     Broker::start_with(&settings).expect("broker should start")
 }
 
-fn list_topics(cli: &Cli, code: i32, settings: &str) -> String {
+pub fn list_topics(cli: &Cli, code: i32, settings: &str) -> String {
     let file = cli.file("client.properties", settings);
     cli.run(code, &["topic", "list", "--command-config", &file]).err
 }

@@ -28,7 +28,7 @@ fn topics_are_created_described_altered_and_deleted() {
     assert_eq!(described[0]["partitions"][1]["partition"], 1);
     let table = cli.run(0, &["topic", "describe", &a]).lines();
     assert!(
-        table.iter().any(|line| line == "PARTITION LEADER EPOCH REPLICAS ISR OFFLINE ADDING REMOVING"),
+        table.iter().any(|line| line == "PARTITION LEADER EPOCH REPLICAS ISR OFFLINE ADDING REMOVING SIZE"),
         "{table:?}"
     );
 

@@ -150,6 +150,15 @@ fn group_consumer_commits_past_aborted_records_and_markers() {
 }
 
 #[test]
+fn markers_add_no_lag_in_seconds() {
+    let cli = Cli::start();
+    let (topic, group) = (topic_that_ends_in_markers(&cli), cli.name("g"));
+    cli.run(0, &["group", "reset", &group, "--topic", &topic, "--to", "2"]);
+    let rows = cli.json(0, &["group", "lag", &group]);
+    assert_eq!([&rows[0]["lag"], &rows[0]["lag_seconds"]], [2, 0]);
+}
+
+#[test]
 fn storage_commands_show_markers_and_ignore_transaction_indexes() {
     let cli = Cli::start();
     let Some(dir) = cli.broker.as_ref().and_then(|broker| broker.data_dir()) else {

@@ -9,7 +9,7 @@ mod growth;
 mod metadata;
 mod metrics;
 mod min_isr;
-mod nodes;
+pub mod nodes;
 mod open_files;
 mod operations;
 mod outages;
