@@ -338,7 +338,9 @@ def test_chronik_prints_what_the_java_tools_print(tools: Tools, binary: Path, to
     def outputs(java_class: str, script: str, *args: str) -> list[tuple[int, str]]:
         arguments = ["--bootstrap-server", tools.bootstrap, *args]
         java = subprocess.run([*tools.java, java_class, *arguments], capture_output=True, text=True, timeout=TIMEOUT_S)
-        ours = subprocess.run([script, *arguments], executable=binary, capture_output=True, text=True, timeout=TIMEOUT_S)
+        ours = subprocess.run(
+            [script, *arguments], executable=binary, capture_output=True, text=True, timeout=TIMEOUT_S
+        )
         return [(result.returncode, result.stdout) for result in (java, ours)]
 
     def stable(text: str) -> list[str]:

@@ -118,6 +118,9 @@ def test_kafka_tools_accept_bootstrap_controllers(binary: Path, work: Path, prog
         replication = tools.call(f"{TOOLS}.MetadataQuorumCommand", *bootstrap, "describe", "--replication")
         roles = sorted(line.split()[-1] for line in replication.splitlines() if line[:1].isdigit())
         assert roles == ["Follower", "Follower", "Leader", "Observer"], replication
+        command = ["kafka-metadata-quorum.sh", *bootstrap, "describe", "--replication"]
+        ours = subprocess.run(command, executable=binary, capture_output=True, text=True, check=True).stdout
+        assert sorted(line.split()[-1] for line in ours.splitlines()[1:]) == roles, ours
         endpoints = tools.call(f"{TOOLS}.ClusterTool", "list-endpoints", *bootstrap)
         expect_output(endpoints, *(node.bootstrap.replace(":", " ") for node in cluster.nodes[:CONTROLLERS]))
         default = ("--entity-type", "brokers", "--entity-default")

@@ -66,7 +66,7 @@ struct Standstill {
     committed: Option<i64>,
     /// The end offset when the committed offset was first seen.
     first_end: i64,
-    /// The time at which unread records were first seen at this committed offset.
+    /// The time since which the partition has had both a member and unread records at this committed offset.
     unread_since: Option<Instant>,
 }
 
@@ -200,11 +200,13 @@ impl Monitor<'_> {
             // Without a committed offset, only the records that arrive later are known to be unread.
             None => progress.current.is_none() && end > seen.first_end,
         };
-        seen.unread_since = has_unread.then(|| seen.unread_since.unwrap_or_else(Instant::now));
+        // A member that has just received the partition is not stuck, however old the committed offset is.
+        let is_waiting = has_unread && progress.member.is_some();
+        seen.unread_since = is_waiting.then(|| seen.unread_since.unwrap_or_else(Instant::now));
         self.standstills.insert(key, seen);
         match (seen.unread_since.map(|since| since.elapsed()), &progress.member) {
-            (None, _) => Status::CaughtUp,
-            (Some(_), None) => Status::NoConsumer,
+            _ if !has_unread => Status::CaughtUp,
+            (None, _) | (_, None) => Status::NoConsumer,
             (Some(elapsed), Some(_)) if elapsed < self.args.stuck_after => Status::Behind,
             (Some(elapsed), Some(member)) => {
                 stuck.push(json!({
