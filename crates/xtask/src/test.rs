@@ -30,6 +30,7 @@ const EXTRA_STEPS: &[Step] = &[
     Step::new("simulations", &simulations).after("build"),
     Step::new("clients", &|| suite("clients", IN_PARALLEL)).after("build"),
     Step::new("examples", &|| suite("examples", &[])).after("build"),
+    Step::new("guides", &|| suite("guides", IN_PARALLEL)).after("build"),
     Step::new("security", &|| suite("security", &[])).after("build"),
     Step::new("chaos", &|| suite("chaos", &[])).after("build"),
     Step::new("bank", &|| suite("bank", &[])).after("build"),

@@ -1,0 +1,1 @@
+"""Runs the commands of every guide. README.md describes how to test a new guide."""
