@@ -48,6 +48,7 @@ pub mod peer;
 pub mod records;
 pub mod replica_image;
 pub mod request;
+pub mod restore;
 pub mod rng;
 pub mod types;
 pub mod validate;

@@ -32,11 +32,20 @@ const OTHER_MESSAGES: &[(&str, &[&str])] = &[
     ("transaction_state", &["TransactionLogKey", "TransactionLogValue"]),
 ];
 
-/// Chronik's own tagged fields, as (message, struct, field definition). The tag is "CH" in ASCII, far above Kafka's
-/// tags.
+/// Chronik's own tagged fields, as (message, struct, field definition). The first tag is "CH" in ASCII, far above
+/// Kafka's tags.
 const PRIVATE_FIELDS: &[(&str, &str, &str)] = &[
     ("FetchResponse", "PartitionData", "clean_offset, with_clean_offset: i64 = -1, tag 0x4348"),
     ("DescribeQuorumResponse", "ReplicaState", "replica_image, with_replica_image: RawBytes, tag 0x4348"),
+    ("ProduceRequest", "PartitionProduceData", "restored_batches, with_restored_batches: Bytes, tag 0x4348"),
+    (
+        "DescribeUserScramCredentialsRequest",
+        "DescribeUserScramCredentialsRequest",
+        "include_keys, with_include_keys: bool, tag 0x4348",
+    ),
+    ("DescribeUserScramCredentialsResponse", "CredentialInfo", "exported_salt, with_exported_salt: Bytes, tag 0x4348"),
+    ("DescribeUserScramCredentialsResponse", "CredentialInfo", "scram_keys, with_scram_keys: Bytes, tag 0x4349"),
+    ("AlterUserScramCredentialsRequest", "ScramCredentialUpsertion", "scram_keys, with_scram_keys: Bytes, tag 0x4348"),
 ];
 
 /// The messages that keep version 0, which Kafka 4.0 removed (KIP-896), as (message, the field that only this version

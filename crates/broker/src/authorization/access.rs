@@ -80,6 +80,17 @@ impl Access {
         self.config.authorizer.as_ref().is_some_and(|rules| rules.super_users.contains(self.principal()))
     }
 
+    /// Returns whether the principal is a super user, and writes an audit event for `operation` if it is not.
+    pub(crate) fn authorize_super_user(&self, operation: &'static str) -> bool {
+        let allowed = self.is_super_user();
+        if !allowed {
+            let resource = format!("{}:{CLUSTER_NAME}", ResourceType::Cluster.name());
+            let details = || json!({ "api": self.api, "resource": resource, "operation": operation });
+            self.audit.log_rejection("denied", &self.actor(), details);
+        }
+        allowed
+    }
+
     fn requester(&self) -> Requester<'_> {
         Requester { principal: self.principal(), host: &self.host }
     }

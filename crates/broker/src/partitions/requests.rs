@@ -4,8 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use chronik_env::task::{Pool, blocking_on};
 use chronik_metadata::Topic;
+use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{Offset, PartitionId, TopicName};
 use chronik_protocol::validate::ValidatedBatch;
@@ -84,6 +86,21 @@ impl Partitions {
             let checks = ProducerChecks { transaction: transaction.as_ref(), ..ProducerChecks::default() };
             partition.append(batch, acks, now_ms, checks)
         };
+        blocking_on(&*self.env.tasks, Pool::LogIo, append).await.unwrap_or(Err(ProduceError::Closed))
+    }
+
+    /// Runs [`Partition::append_restored`] on another thread, because it can create several segments. Waits until
+    /// `deadline` if the logs are out of file descriptors.
+    pub(crate) async fn append_restored(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        batches: Vec<(BatchHeader, Bytes)>,
+        acks: Acks,
+        deadline: Instant,
+    ) -> Result<Appended, ProduceError> {
+        self.wait_for_descriptors(deadline).await?;
+        let (partition, now_ms) = (partition.clone(), self.env.clock.latest_wall_ms());
+        let append = move || partition.append_restored(&batches, acks, now_ms);
         blocking_on(&*self.env.tasks, Pool::LogIo, append).await.unwrap_or(Err(ProduceError::Closed))
     }
 

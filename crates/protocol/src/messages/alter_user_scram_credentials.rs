@@ -20,6 +20,7 @@ message! {
         iterations, with_iterations: i32;
         salt, with_salt: Bytes;
         salted_password, with_salted_password: Bytes;
+        scram_keys, with_scram_keys: Bytes, tag 0x4348;
     }
 }
 

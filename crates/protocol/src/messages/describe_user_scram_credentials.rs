@@ -8,6 +8,7 @@ message! {
     DescribeUserScramCredentialsRequest in describe_user_scram_credentials_request, versions 0..=0, flexible from 0;
     DescribeUserScramCredentialsRequest {
         users, with_users: Option<Vec<UserName>> = empty();
+        include_keys, with_include_keys: bool, tag 0x4348;
     }
     UserName {
         name, with_name: StrBytes;
@@ -31,5 +32,7 @@ message! {
     CredentialInfo {
         mechanism, with_mechanism: i8;
         iterations, with_iterations: i32;
+        exported_salt, with_exported_salt: Bytes, tag 0x4348;
+        scram_keys, with_scram_keys: Bytes, tag 0x4349;
     }
 }

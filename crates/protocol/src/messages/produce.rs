@@ -20,6 +20,7 @@ message! {
     PartitionProduceData {
         index, with_index: i32;
         records, with_records: Option<Bytes> = empty();
+        restored_batches, with_restored_batches: Bytes, tag 0x4348;
     }
 }
 

@@ -16,7 +16,16 @@ use chronik_protocol::{Decodable, Encodable, ProtoError, with_all_messages};
 use crate::records_support::from_hex;
 
 /// The fields that Kafka 4 lacks: Chronik's tagged fields, and those of ListOffsets v0.
-const PRIVATE_FIELDS: [&str; 4] = [".cleanoffset", ".replicaimage", ".maxnumoffsets", ".oldstyleoffsets"];
+const PRIVATE_FIELDS: [&str; 8] = [
+    ".cleanoffset",
+    ".replicaimage",
+    ".restoredbatches",
+    ".includekeys",
+    ".exportedsalt",
+    ".scramkeys",
+    ".maxnumoffsets",
+    ".oldstyleoffsets",
+];
 
 /// A message type, with a decoder that does not depend on the type.
 struct MessageType {

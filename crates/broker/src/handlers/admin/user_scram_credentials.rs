@@ -1,4 +1,7 @@
 //! Handlers for DescribeUserScramCredentials (50) and AlterUserScramCredentials (51). See KIP-554.
+//!
+//! For backups, private tagged fields export and import the keys of a credential (decision 0058). The field
+//! `scram_keys` contains the stored key, followed by the server key.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +18,7 @@ use chronik_protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse,
 };
+use chronik_security::acl::CLUSTER_NAME;
 use chronik_security::sasl::Mechanism;
 use chronik_security::scram::{Credential, Hash};
 
@@ -24,19 +28,46 @@ use crate::handlers::text;
 
 const INTER_BROKER_CREDENTIAL_ERROR: &str = "this credential is used for inter-broker authentication and cannot be altered through this API; change it in \
      sasl.jaas.config on every node";
+/// The name under which an export of keys appears in the audit log.
+const EXPORT_OPERATION: &str = "EXPORT_CREDENTIALS";
 
 define_api! {
     DescribeUserScramCredentialsRequest => describe;
     handled_by: AnyBroker, listeners: All, scheduling: Sequential, reads: Quorum, throttling: Always,
-    permission: "DESCRIBE on the cluster", guard: cluster_acl!(Describe, with_error_message),
-    cost: |_, image| image.scram_credentials().len(), audit: None,
+    permission: "DESCRIBE on the cluster", guard: guard_describe,
+    cost: |_, image| image.scram_credentials().len(), audit: audit!(
+        |r, _| {
+            r.include_keys.then(|| (resource_label("CLUSTER", CLUSTER_NAME), json!({ "operation": EXPORT_OPERATION })))
+        },
+        |r, _| [(ALL_RESOURCES, r.error_code)]
+    ),
+}
+
+fn guard_describe(
+    request: DescribeUserScramCredentialsRequest,
+    access: &Arc<Access>,
+) -> Guarded<DescribeUserScramCredentialsRequest> {
+    let is_allowed = match request.include_keys {
+        true => access.authorize_super_user(EXPORT_OPERATION),
+        false => access.authorize_cluster(Operation::Describe),
+    };
+    if is_allowed {
+        return Ok(Allowed::whole(request));
+    }
+    let denied = DescribeUserScramCredentialsResponse::default().with_error_code(CLUSTER_DENIED);
+    Err(denied.with_error_message(cluster_message()))
 }
 
 /// Describes the credentials of the requested users, or of all users if none are listed. Error codes and messages match
 /// Apache Kafka's.
 fn describe(cx: &Context<'_>, request: DescribeUserScramCredentialsRequest) -> DescribeUserScramCredentialsResponse {
+    if request.include_keys && cx.access.is_none() {
+        let message = text("only a super user can export credentials, and no authorizer is configured");
+        let rejected = DescribeUserScramCredentialsResponse::default().with_error_message(Some(message));
+        return rejected.with_error_code(ErrorCode::SecurityDisabled.code());
+    }
     let image = cx.broker.controller.image();
-    let credentials = by_user(image.scram_credentials());
+    let credentials = by_user(image.scram_credentials(), request.include_keys);
     let mut counts = BTreeMap::new();
     for user in request.users.unwrap_or_default() {
         *counts.entry(user.name.to_string()).or_insert(0) += 1;
@@ -59,12 +90,16 @@ fn describe(cx: &Context<'_>, request: DescribeUserScramCredentialsRequest) -> D
     DescribeUserScramCredentialsResponse::default().with_error_message(None).with_results(results.collect())
 }
 
-fn by_user(credentials: &ScramCredentials) -> BTreeMap<&str, Vec<CredentialInfo>> {
+fn by_user(credentials: &ScramCredentials, include_keys: bool) -> BTreeMap<&str, Vec<CredentialInfo>> {
     let mut by_user: BTreeMap<&str, Vec<CredentialInfo>> = BTreeMap::new();
     for ((user, hash), credential) in credentials {
-        let info = CredentialInfo::default()
+        let mut info = CredentialInfo::default()
             .with_mechanism(scram_mechanism(*hash) as i8)
             .with_iterations(i32::try_from(credential.iterations).unwrap_or(i32::MAX));
+        if include_keys {
+            info.exported_salt = credential.salt.clone().into();
+            info.scram_keys = [&credential.stored_key[..], &credential.server_key[..]].concat().into();
+        }
         by_user.entry(user).or_default().push(info);
     }
     by_user
@@ -143,10 +178,15 @@ fn is_inter_broker_credential(cx: &Context<'_>, user: &str, mechanism: i32) -> b
     is_in_cluster && shared_listeners.any(uses_credential)
 }
 
-/// Derives the stored key and server key from an upsertion. The salted password is not stored, because it is sufficient
-/// to authenticate. The keys are empty if the mechanism or the password length is invalid.
+/// Derives the stored key and server key from an upsertion, unless it contains them. The salted password is not stored,
+/// because it is sufficient to authenticate. The keys are empty if the mechanism or the password length is invalid.
 fn derive_credential(upsertion: &ScramCredentialUpsertion) -> NewCredential {
     let (salt, iterations) = (upsertion.salt.to_vec(), upsertion.iterations);
+    if upsertion.salted_password.is_empty() {
+        // The controller checks the lengths of the keys.
+        let (stored_key, server_key) = upsertion.scram_keys.split_at(upsertion.scram_keys.len() / 2);
+        return NewCredential { salt, stored_key: stored_key.to_vec(), server_key: server_key.to_vec(), iterations };
+    }
     let Some(hash) =
         scram_hash(upsertion.mechanism.into()).filter(|hash| hash.size() == upsertion.salted_password.len())
     else {

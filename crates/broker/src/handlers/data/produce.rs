@@ -31,6 +31,7 @@ use crate::quotas::QuotaType;
 use crate::time_slice::TimeSlice;
 use crate::topics::{self, ResolvedTopic};
 
+mod restore;
 mod transaction;
 
 /// The first version that identifies topics by ID (KIP-516).
@@ -162,7 +163,7 @@ fn has_duplicate_partitions(request: &ProduceRequest) -> bool {
 /// Returns the total size of the request's record batches in bytes.
 fn record_bytes(request: &ProduceRequest) -> usize {
     let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
-    partitions.filter_map(|partition| partition.records.as_ref()).map(Bytes::len).sum()
+    partitions.map(|data| data.records.as_ref().map_or(0, Bytes::len) + data.restored_batches.len()).sum()
 }
 
 /// Returns the reason for closing the connection if a write with `acks=0` has failed. There is no response to carry the
@@ -203,15 +204,16 @@ async fn append_all(
         for data in topic.partition_data {
             cx.yield_if_expired(&mut time_slice, clock).await;
             let (index, records) = (PartitionId(data.index), data.records.unwrap_or_default());
+            let restored = &data.restored_batches;
             let key = || BuildHasherDefault::<DefaultHasher>::new().hash_one((&topic.name, topic.topic_id, index));
             let mut pending = match cx.origin.sequence_gaps.take(key, &records) {
                 Some(error) => Err(reject(error, Some("the producer's previous batch was rejected".into()))),
-                None => append_partition(cx, &found, index, &records, &params, max_bytes).await,
+                None => append_partition(cx, &found, index, (&records, restored), &params, max_bytes).await,
             };
             if max_bytes < usize::MAX && pending.as_ref().is_err_and(|e| e.error == ErrorCode::MessageTooLarge) {
                 cx.offload(&cx.broker.env).await;
                 max_bytes = usize::MAX;
-                pending = append_partition(cx, &found, index, &records, &params, max_bytes).await;
+                pending = append_partition(cx, &found, index, (&records, restored), &params, max_bytes).await;
             }
             if let Err(rejection) = &pending
                 && RETRIABLE_ERRORS.contains(&rejection.error)
@@ -243,7 +245,7 @@ async fn append_partition(
     cx: &Context<'_>,
     found: &Result<ResolvedTopic<'_>, ErrorCode>,
     index: PartitionId,
-    records: &Bytes,
+    (records, restored): (&Bytes, &Bytes),
     params: &AppendParams,
     max_decompressed_bytes: usize,
 ) -> Result<PendingPartition, ProduceRejection> {
@@ -265,6 +267,14 @@ async fn append_partition(
         .in_order(partitions.open(topic, index, Partitions::get_leader))
         .await
         .map_err(|e| reject(topics::deleted_topic_error(e, cx.version() >= FIRST_WITH_TOPIC_IDS), None))?;
+    if !restored.is_empty() {
+        if !records.is_empty() {
+            return Err(reject(ErrorCode::InvalidRequest, Some("restored batches cannot accompany records".into())));
+        }
+        // The future is boxed so that it does not enlarge the future of every other request.
+        return Box::pin(restore::append(cx, topic.name(), &partition, restored.clone(), (acks, params.deadline)))
+            .await;
+    }
     let now_ms = cx.broker.env.clock.latest_wall_ms();
     let config = partition.config();
     let mut rules = produce_rules(&cx.broker.settings.config(), &config, cx.version());
@@ -387,6 +397,7 @@ fn guard(mut request: ProduceRequest, access: &Arc<Access>) -> Guarded<ProduceRe
 
 /// Removes the topics that the principal may not write to, or whose topic ID is unknown, and returns their error
 /// responses. If the principal may not write to the transactional ID of a transactional batch, removes all topics.
+/// Only a super user may write restored batches.
 fn take_denied_topics(access: &Access, request: &mut ProduceRequest) -> Vec<TopicProduceResponse> {
     let is_transaction_denied = request.transactional_id.as_ref().is_some_and(|id| {
         let mut partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
@@ -396,6 +407,10 @@ fn take_denied_topics(access: &Access, request: &mut ProduceRequest) -> Vec<Topi
     let denied = take_denied_with_errors(&mut request.topic_data, |topic| {
         if is_transaction_denied {
             return Err(ErrorCode::TransactionalIdAuthorizationFailed);
+        }
+        let restores = topic.partition_data.iter().any(|data| !data.restored_batches.is_empty());
+        if restores && !access.authorize_super_user("RESTORE") {
+            return Err(ErrorCode::ClusterAuthorizationFailed);
         }
         access.authorize_topic_by_name_or_id(Operation::Write, &topic.name, topic.topic_id)
     });

@@ -3,13 +3,14 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use chronik_config::FlushMode;
 use chronik_env::fs::is_resource_exhausted;
 use chronik_metadata::error::TransactionError;
-use chronik_protocol::batch::HEADER_LEN;
+use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::fault_injection::{Fault, is_injected};
-use chronik_protocol::types::Offset;
+use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_protocol::validate::ValidatedBatch;
 use chronik_replication::{Acks, NotEnoughReplicas};
 use chronik_storage::{AppendError, SequenceCheck, SequenceError};
@@ -45,6 +46,8 @@ pub(crate) enum ProduceError {
     LargerThanSegment,
     #[error("{0}")]
     Sequence(SequenceError),
+    #[error("the restored batches do not start at the log end offset {0}")]
+    NotAtLogEnd(Offset),
     #[error("a transactional batch requires a transactional ID")]
     NoTransactionalId,
     #[error("{0}")]
@@ -73,6 +76,7 @@ impl ProduceError {
             ProduceError::Sequence(SequenceError::OutOfOrder { .. }) => ErrorCode::OutOfOrderSequenceNumber,
             ProduceError::Sequence(SequenceError::StaleEpoch { .. }) => ErrorCode::InvalidProducerEpoch,
             ProduceError::Sequence(SequenceError::OpenTransaction { .. }) => ErrorCode::InvalidTxnState,
+            ProduceError::NotAtLogEnd(_) => ErrorCode::OffsetOutOfRange,
             ProduceError::NoTransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
             ProduceError::Transaction(error) => error.code_for(false, false),
             ProduceError::TooManyProducers(_) => ErrorCode::PolicyViolation,
@@ -117,6 +121,16 @@ pub(crate) struct Appended {
 }
 
 impl State {
+    /// Returns the leader epoch if this replica can accept a write with `acks`.
+    fn writable_epoch(&self, acks: Acks) -> Result<LeaderEpoch, ProduceError> {
+        if let Some(rejection) = &self.rejection {
+            return Err(rejection.clone());
+        }
+        let Role::Leader(leader) = &self.role else { return Err(ProduceError::NotLeader) };
+        leader.check_in_sync(acks).map_err(ProduceError::NotEnoughReplicas)?;
+        Ok(leader.epoch())
+    }
+
     /// Returns whether the records below `end` can be acknowledged. With `flush.mode=sync` they must be fsynced, even
     /// if they were appended while the mode was `async`.
     fn can_acknowledge(&self, acks: Acks, end: Offset) -> bool {
@@ -150,12 +164,7 @@ impl Partition {
     ) -> Result<Appended, ProduceError> {
         self.dir.health().check_writable()?;
         let mut state = self.state.lock();
-        if let Some(rejection) = &state.rejection {
-            return Err(rejection.clone());
-        }
-        let Role::Leader(leader) = &state.role else { return Err(ProduceError::NotLeader) };
-        leader.check_in_sync(acks).map_err(ProduceError::NotEnoughReplicas)?;
-        let leader_epoch = leader.epoch();
+        let leader_epoch = state.writable_epoch(acks)?;
         if batch.header.has_producer_id() && state.repair.lacks_producer_state(&state.log) {
             return Err(ProduceError::Repairing);
         }
@@ -194,6 +203,37 @@ impl Partition {
             log_start_offset: state.log.log_start_offset(),
             ack,
         })
+    }
+
+    /// Appends valid and contiguous restored batches, but only if they start at the log end offset. A repeated request
+    /// therefore cannot write duplicates. After an error, some of the batches may have been appended.
+    pub(crate) fn append_restored(
+        self: &Arc<Self>,
+        batches: &[(BatchHeader, Bytes)],
+        acks: Acks,
+        now_ms: i64,
+    ) -> Result<Appended, ProduceError> {
+        self.dir.health().check_writable()?;
+        let mut state = self.state.lock();
+        let partition_leader_epoch = state.writable_epoch(acks)?;
+        let base_offset = state.log.log_end_offset();
+        if batches.first().is_none_or(|(first, _)| first.base_offset != base_offset) {
+            return Err(ProduceError::NotAtLogEnd(base_offset));
+        }
+        self.mark_unclean(&mut state)?;
+        let mut bytes = 0;
+        let written = batches.iter().try_for_each(|(header, body)| {
+            let batch = [&BatchHeader { partition_leader_epoch, ..*header }.to_bytes()[..], &body[..]].concat();
+            // Like a follower, a restore must accept a batch that exceeds the current `segment.bytes`.
+            state.log.append_as_follower(&batch, now_ms).map(|()| bytes += batch.len())
+        });
+        let mut ack = None;
+        if bytes > 0 && !state.log.is_failed() {
+            let end = self.on_leader_append(&mut state, base_offset, bytes, now_ms);
+            ack = self.schedule_ack(&mut state, end, acks);
+        }
+        written.map_err(|e| self.handle_append_error(&mut state, e))?;
+        Ok(Appended { base_offset, log_append_time_ms: -1, log_start_offset: state.log.log_start_offset(), ack })
     }
 
     /// Publishes a batch of `bytes` that the leader has written at `base_offset`, and returns the log end offset.
