@@ -24,6 +24,7 @@
 //! ```
 
 mod acl;
+pub mod backup;
 mod balance;
 pub mod cluster;
 mod common;
@@ -86,6 +87,10 @@ pub enum Command {
     Node(node::Args),
     /// Rebalance replicas and preferred leaders across nodes while minimizing the data copied
     Balance(balance::Args),
+    /// Back up records, committed offsets, configs, ACLs and users to a directory, or verify a backup
+    Backup(backup::BackupArgs),
+    /// Restore a backup into a running cluster, without changing existing data
+    Restore(backup::RestoreArgs),
     /// Check that a broker is ready, or wait until it is
     Ready(ready::Args),
     /// Diagnose why clients cannot connect or produce to a broker
@@ -114,6 +119,8 @@ impl Command {
             Command::Acl(args) => args.common.output,
             Command::Node(args) => args.common.output,
             Command::Balance(args) => args.common.output,
+            Command::Backup(args) => args.common.output,
+            Command::Restore(args) => args.common.output,
             Command::Ready(args) => args.common.output,
             Command::Doctor(args) => args.common.output,
             Command::Debug(args) => args.common.output,
@@ -142,6 +149,8 @@ pub fn run(command: Command) -> u8 {
                 Command::Acl(args) => acl::run(args).await,
                 Command::Node(args) => node::run(args).await,
                 Command::Balance(args) => balance::run(args).await,
+                Command::Backup(args) => backup::backup(args).await,
+                Command::Restore(args) => backup::restore(args).await,
                 Command::Ready(args) => ready::run(args).await,
                 Command::Doctor(args) => doctor::run(args).await,
                 Command::Debug(args) => debug::run(args).await,

@@ -22,6 +22,21 @@ impl Progress {
         Progress::with_visibility(label, std::io::stderr().is_terminal())
     }
 
+    /// Creates a bar that is full at `total`. It is shown if standard error is a terminal.
+    pub fn bar(label: &'static str, total: u64) -> Self {
+        let progress = Progress::until_done(label);
+        if let Ok(style) = ProgressStyle::with_template("{msg} {wide_bar} {percent}% ({elapsed}, {eta} left)") {
+            progress.0.set_style(style);
+        }
+        progress.0.set_length(total);
+        progress
+    }
+
+    /// Raises the total of a bar.
+    pub fn extend(&self, count: u64) {
+        self.0.inc_length(count);
+    }
+
     fn with_visibility(label: &'static str, shown: bool) -> Self {
         let target = if shown { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
         let bar = ProgressBar::with_draw_target(None, target);

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::fetch_response::{AbortedTransaction, PartitionData};
@@ -12,6 +11,7 @@ use chronik_protocol::messages::{BrokerId, FetchRequest, FetchResponse};
 use chronik_protocol::records::{self, Limits, Record};
 use tokio::time::{Instant, sleep};
 
+use crate::batches::{self, FetchedBatch};
 use crate::client::Client;
 use crate::error::{ApiError, ClientError, check_error};
 use crate::metadata::{TopicInfo, topic_name};
@@ -365,29 +365,15 @@ async fn receive(client: &mut Client, leader: i32, version: i16) -> Result<Fetch
 /// Decodes the records at or after `position` from the complete batches in `bytes`, and advances `position` past those
 /// batches. Skips control batches and the records of the `aborted` transactions.
 pub(crate) fn decode_batches(
-    mut bytes: Bytes,
+    bytes: Bytes,
     position: &mut i64,
-    mut aborted: Vec<AbortedTransaction>,
+    aborted: Vec<AbortedTransaction>,
     broker: i32,
 ) -> Result<Vec<FetchedRecord>, String> {
-    aborted.sort_by_key(|a| std::cmp::Reverse(a.first_offset));
-    // These producers have an aborted transaction that has started but whose abort marker has not been read yet.
-    let mut aborted_producers: Vec<i64> = Vec::new();
     let mut fetched_records = Vec::new();
-    while let Some(header) = BatchHeader::parse(&bytes) {
-        let size = header.size().ok_or("invalid record batch length")?;
-        // The broker may truncate the last batch of a response at the size limit.
-        if bytes.len() < size {
-            break;
-        }
-        let batch = bytes.split_to(size);
-        while aborted.last().is_some_and(|a| a.first_offset <= header.last_offset().0) {
-            aborted_producers.extend(aborted.pop().map(|a| a.producer_id));
-        }
-        if header.is_control() {
-            aborted_producers.retain(|producer| *producer != header.producer_id);
-        } else if !(header.is_transactional() && aborted_producers.contains(&header.producer_id)) {
-            let records = records::iterate(&header, &batch.slice(HEADER_LEN..), DECOMPRESSION_LIMITS);
+    for FetchedBatch { header, body, is_visible } in batches::split(bytes, aborted)? {
+        if is_visible {
+            let records = records::iterate(&header, &body, DECOMPRESSION_LIMITS);
             for record in records.map_err(|e| e.to_string())? {
                 let record = record.map_err(|e| e.to_string())?;
                 if record.offset >= *position {

@@ -273,14 +273,37 @@ impl Client {
         member_id: &str,
         offsets: &[(String, i32, i64)],
     ) -> Result<Vec<PartitionResult>, ClientError> {
+        let committed = |(topic, partition, offset)| CommittedOffset {
+            topic,
+            partition,
+            offset,
+            leader_epoch: -1,
+            metadata: String::new(),
+        };
+        let offsets: Vec<_> = offsets.iter().cloned().map(committed).collect();
+        self.commit_offsets_with_metadata(group, generation, member_id, &offsets).await
+    }
+
+    /// Commits offsets like [`Client::commit_offsets`], with their leader epochs and metadata.
+    ///
+    /// # Errors
+    ///
+    /// Fails as [`Client::commit_offsets`] does.
+    pub async fn commit_offsets_with_metadata(
+        &mut self,
+        group: &str,
+        generation: i32,
+        member_id: &str,
+        offsets: &[CommittedOffset],
+    ) -> Result<Vec<PartitionResult>, ClientError> {
         let coordinator = self.coordinator(group).await?;
         let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
-        for (topic, partition, offset) in offsets {
+        for CommittedOffset { topic, partition, offset, leader_epoch, metadata } in offsets {
             let entry = OffsetCommitRequestPartition::default()
                 .with_partition_index(*partition)
                 .with_committed_offset(*offset)
-                .with_committed_leader_epoch(-1)
-                .with_committed_metadata(Some(str_bytes("")));
+                .with_committed_leader_epoch(*leader_epoch)
+                .with_committed_metadata(Some(str_bytes(metadata)));
             topics.entry(topic).or_default().push(entry);
         }
         let entry = |(topic, partitions): (&str, Vec<_>)| {

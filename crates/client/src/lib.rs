@@ -31,6 +31,8 @@ mod acls;
 mod address;
 mod admin;
 mod assignment;
+mod backup;
+mod batches;
 mod broker;
 mod client;
 mod cluster;
@@ -56,6 +58,8 @@ mod users;
 
 pub use address::{InvalidHostPort, parse_bootstrap_server};
 pub use admin::{NewTopic, TopicResult};
+pub use backup::{PartitionLeader, StoredCredential};
+pub use batches::FetchedBatch;
 pub use broker::{BrokerConnection, ClientOptions};
 pub use chronik_security::sasl::Mechanism;
 pub use chronik_tls::{ClientTls, Connector};

@@ -1,6 +1,7 @@
 //! The fuzz targets, one per module.
 
 mod authentication;
+mod backup;
 mod config;
 mod frame;
 mod message;
@@ -37,6 +38,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "peer", run: peer::run, seeds: peer::seeds, max_len: 1024 },
     Target { name: "config", run: config::run, seeds: config::seeds, max_len: 1024 },
     Target { name: "authentication", run: authentication::run, seeds: authentication::seeds, max_len: 1024 },
+    Target { name: "backup", run: backup::run, seeds: backup::seeds, max_len: 4096 },
 ];
 
 /// Splits off the first `N` bytes, which select what the target does with the rest of the input. Short inputs are

@@ -5,6 +5,7 @@
 
 mod acls;
 mod authorization;
+mod backup;
 mod cluster;
 mod compaction;
 mod configs;

@@ -17,7 +17,7 @@ const END_TXN: i16 = 26;
 const PRODUCER_FENCED: i16 = 90;
 
 /// An open transaction with one record, in transaction version 1. The broker must be the only one in its cluster.
-struct Transaction {
+pub struct Transaction {
     conn: Conn,
     id: String,
     producer_id: i64,
@@ -26,7 +26,7 @@ struct Transaction {
 
 impl Transaction {
     /// Writes `value` to partition 0 of `topic`, with a new transactional ID that ends with `value`.
-    fn open(cli: &Cli, topic: &str, value: &str) -> Transaction {
+    pub fn open(cli: &Cli, topic: &str, value: &str) -> Transaction {
         let address = std::net::ToSocketAddrs::to_socket_addrs(&cli.bootstrap).unwrap().next().unwrap();
         let (mut conn, id) = (Conn::open(address).unwrap(), cli.name(value));
         let mut producer = (NONE, -1, -1);
@@ -52,7 +52,7 @@ impl Transaction {
     }
 
     /// Commits or aborts the transaction, and returns the error code.
-    fn end(mut self, commit: bool) -> i16 {
+    pub fn end(mut self, commit: bool) -> i16 {
         let request = self.request().bool(commit);
         self.call(END_TXN, request)
     }

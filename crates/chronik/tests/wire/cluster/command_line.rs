@@ -14,7 +14,7 @@ const FORMAT: &str = "%p %k %s\\n";
 const KEYS: usize = 30;
 
 /// Starts `chronik ARGS` against all nodes, with piped standard streams.
-fn spawn(nodes: &Nodes, args: &[&str]) -> Child {
+pub fn spawn(nodes: &Nodes, args: &[&str]) -> Child {
     spawn_at(&nodes.peers(), args)
 }
 

@@ -1,6 +1,7 @@
 //! End-to-end tests of multi-node clusters: metadata consistency, replication and recovery while nodes are killed,
 //! paused or wiped.
 
+mod backup;
 mod client;
 mod command_line;
 mod consistency;

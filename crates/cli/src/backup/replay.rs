@@ -1,0 +1,153 @@
+//! Writes the records of one partition from a backup into a cluster, and compares existing records with the backup.
+//!
+//! Offsets without records, such as those of transaction markers, become empty batches. The leader appends a request
+//! only at the offset that it names. After a failed request, the records that the partition has gained are compared
+//! with the backup, so that a record from another producer is never mistaken for a restored one.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use chronik_client::{ClientError, FetchedBatch};
+use chronik_protocol::error::ErrorCode;
+use chronik_protocol::records::{self, Limits};
+use chronik_protocol::restore::{self, MAX_BATCHES, MAX_OFFSETS};
+use chronik_protocol::types::Offset;
+use tokio::time::Instant;
+
+use super::directory::Batches;
+use super::format::{Batch, Partition};
+use super::records_from;
+use super::session::{HIGH_WATERMARK, PartitionRef, Session, cannot, is_transient};
+use crate::error::CliError;
+use crate::progress::Progress;
+
+/// The size that a request exceeds only if it has a single larger batch.
+const REQUEST_BYTES: usize = 4 << 20;
+const DECOMPRESSION_LIMITS: Limits = Limits { max_output_bytes: 1 << 30 };
+
+/// The way in which a partition's records must match the backup.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Match {
+    /// The partition has the same records.
+    Exact,
+    /// The partition may lack records, because compaction has run since the restore.
+    Subset,
+}
+
+/// Compares the offsets in `range` with the backup, and moves `batches` past them. Returns the number of matching
+/// batches, or `None` if the records differ.
+pub async fn compare(
+    session: &mut Session,
+    partition: PartitionRef<'_>,
+    batches: &mut Batches<'_>,
+    range: Range<i64>,
+    mode: Match,
+) -> Result<Option<u64>, CliError> {
+    let (mut position, mut matched) = (range.start, 0);
+    batches.advance(position);
+    while position < range.end {
+        let fetched = session.fetch(partition, position, -1).await;
+        for FetchedBatch { header, body, is_visible } in
+            fetched.map_err(|e| cannot(&format!("read {partition}"), &e))?
+        {
+            position = header.next_offset().0;
+            if !is_visible || header.records_count == 0 || header.base_offset >= range.end {
+                continue;
+            }
+            if mode == Match::Subset {
+                batches.advance(header.base_offset.0);
+            }
+            let existing = Batch { header: restore::detach(&header, &body), body };
+            let matches = |saved: Batch| saved == existing || (mode == Match::Subset && contains(&saved, &existing));
+            if !batches.get(0)?.is_some_and(matches) {
+                return Ok(None);
+            }
+            batches.advance(position);
+            matched += 1;
+        }
+    }
+    let lacks_records = mode == Match::Exact && batches.get(0)?.is_some_and(|next| next.header.base_offset < range.end);
+    Ok((!lacks_records).then_some(matched))
+}
+
+/// Returns whether every record of `part` is also in `whole`.
+fn contains(whole: &Batch, part: &Batch) -> bool {
+    let decode = |batch: &Batch| records::iterate(&batch.header, &batch.body, DECOMPRESSION_LIMITS);
+    let (Ok(mut whole), Ok(mut part)) = (decode(whole), decode(part)) else { return false };
+    part.all(|record| record.is_ok() && whole.any(|candidate| candidate == record))
+}
+
+/// Writes the offsets from `position` to the end of `saved`. Returns the number of records at those offsets.
+pub async fn write(
+    session: &mut Session,
+    partition: PartitionRef<'_>,
+    (saved, mut batches): (&Partition, Batches<'_>),
+    mut position: i64,
+    progress: &Progress,
+) -> Result<u64, CliError> {
+    let failed = |e: ClientError| cannot(&format!("restore {partition}"), &e);
+    let (mut records, mut deadline) = (0, Instant::now() + session.timeout);
+    batches.advance(position);
+    while position < saved.end_offset {
+        let (request, end) = build_request(&mut batches, position..saved.end_offset)?;
+        let mut sent = Vec::new();
+        while let Some(batch) = batches.get(sent.len())?.filter(|batch| batch.header.next_offset() <= end) {
+            sent.push(batch);
+        }
+        let appended = match session.leader(partition).await {
+            Ok(leader) => session.client.append_restored(leader, request).await,
+            Err(e) => Err(e),
+        };
+        let reached = match appended {
+            Ok(()) => end,
+            Err(e)
+                if (is_transient(&e) || e.code() == Some(ErrorCode::OffsetOutOfRange)) && Instant::now() < deadline =>
+            {
+                session.back_off().await;
+                let reached = session.offset(partition, HIGH_WATERMARK).await.map_err(failed)?;
+                let reached = reached.clamp(position, saved.end_offset);
+                if compare(session, partition, &mut batches, position..reached, Match::Exact).await?.is_none() {
+                    return Err(CliError::Failed(format!(
+                        "cannot restore {partition}: another client has written to it; stop that client, delete the \
+                         topic and restore again"
+                    )));
+                }
+                reached
+            }
+            Err(e) => return Err(failed(e)),
+        };
+        for batch in sent.iter().filter(|batch| batch.header.next_offset() <= reached) {
+            records += records_from(batch, saved.start_offset);
+        }
+        if reached > position {
+            progress.add((reached - position.max(saved.start_offset)).max(0).unsigned_abs());
+            batches.advance(reached);
+            (position, deadline) = (reached, Instant::now() + session.timeout);
+        }
+    }
+    Ok(records)
+}
+
+/// Encodes as many offsets from the start of `range` as fit in one request, and returns the offset after them.
+fn build_request(batches: &mut Batches<'_>, range: Range<i64>) -> Result<(Bytes, i64), CliError> {
+    let limit = range.end.min(range.start + MAX_OFFSETS);
+    let (mut request, mut next, mut index) = (Vec::new(), range.start, 0);
+    for _ in 0..MAX_BATCHES {
+        let upcoming = batches.get(index)?;
+        let gap_end = upcoming.as_ref().map_or(limit, |batch| batch.header.base_offset.0.min(limit));
+        if next < gap_end {
+            request.extend_from_slice(&restore::gap(Offset(next), (gap_end - next) as i32).to_bytes());
+            next = gap_end;
+            continue;
+        }
+        let fits = |batch: &Batch| {
+            batch.header.next_offset() <= limit
+                && (request.is_empty() || request.len() + batch.body.len() <= REQUEST_BYTES)
+        };
+        let Some(Batch { header, body }) = upcoming.filter(fits) else { break };
+        request.extend_from_slice(&header.to_bytes());
+        request.extend_from_slice(&body);
+        (next, index) = (header.next_offset().0, index + 1);
+    }
+    Ok((request.into(), next))
+}
