@@ -186,6 +186,10 @@ pub struct Up {
     /// ports
     #[arg(long, value_name = "PORT", default_value = "9092")]
     pub port: u16,
+    /// Port for the health checks and metrics of the first node; the other nodes use the following ports. With 0, the
+    /// operating system chooses them [default: 9644, or 0 if --port is 0]
+    #[arg(long, value_name = "PORT")]
+    pub http_port: Option<u16>,
     /// Enable TLS and require password authentication. Stays enabled on later starts of this cluster
     #[arg(long)]
     pub secure: bool,

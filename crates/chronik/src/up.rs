@@ -29,7 +29,7 @@ const MAX_NODES: u16 = 9;
 /// The lock file that prevents two `chronik up` processes from running the same cluster.
 const LOCK_FILE: &str = ".lock";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The preferred HTTP port of the first node. The other nodes use the following ports.
+/// The default HTTP port of the first node. The other nodes use the following ports.
 const FIRST_HTTP_PORT: u16 = 9644;
 /// The number added to a node's client port to get its preferred inter-node port in a cluster that uses TLS.
 const INTER_NODE_PORT_OFFSET: u16 = 100;
@@ -227,18 +227,22 @@ struct Ports {
     warnings: Vec<String>,
     /// The ports that the operating system chose. They stay reserved so that a node can restart on them.
     reserved: Vec<ReservedPort>,
+    /// The other ports that were given to a node, so that overlapping ranges do not give one out twice.
+    assigned: Vec<SocketAddr>,
 }
 
-/// Assigns each node its ports. Unless `--port` is 0, they are the same on every start if they are free.
+/// Assigns each node its ports. Unless a first port is 0, they are the same on every start if they are free.
 fn choose_addresses(args: &Up, count: u16, is_secure: bool, ports: &mut Ports) -> Result<Vec<NodeAddresses>, Failure> {
-    let mut allocate = |first| match args.port {
+    let unless_any_port = |port| if args.port == 0 { 0 } else { port };
+    let mut allocate = |first| match first {
         0 => (0..count).map(|_| reserve_port(&mut ports.reserved)).collect(),
-        _ => allocate_ports(first, count, &mut ports.warnings),
+        _ => allocate_ports(first, count, ports),
     };
     let listen = allocate(args.port)?;
-    let inter_node =
-        if is_secure { allocate(args.port.saturating_add(INTER_NODE_PORT_OFFSET))? } else { listen.clone() };
-    let all = listen.into_iter().zip(inter_node).zip(allocate(FIRST_HTTP_PORT)?);
+    let first_inter_node = unless_any_port(args.port.saturating_add(INTER_NODE_PORT_OFFSET));
+    let inter_node = if is_secure { allocate(first_inter_node)? } else { listen.clone() };
+    let http = allocate(args.http_port.unwrap_or(unless_any_port(FIRST_HTTP_PORT)))?;
+    let all = listen.into_iter().zip(inter_node).zip(http);
     Ok(all.map(|((clients, nodes), http)| NodeAddresses { clients, nodes, http }).collect())
 }
 
@@ -249,22 +253,25 @@ fn reserve_port(reserved: &mut Vec<ReservedPort>) -> Result<SocketAddr, Failure>
 
 /// Returns `count` consecutive loopback ports starting at `first`. Each port that is in use is replaced by the next
 /// free port after the range, with a warning.
-fn allocate_ports(first: u16, count: u16, port_warnings: &mut Vec<String>) -> Result<Vec<SocketAddr>, Failure> {
+fn allocate_ports(first: u16, count: u16, ports: &mut Ports) -> Result<Vec<SocketAddr>, Failure> {
     let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let no_free_port = || Failure::Config("not enough free ports at or above --port; choose a lower port".to_owned());
+    let no_free_port = || Failure::Config(format!("not enough free ports at or above {first}; choose a lower port"));
     let end = first.checked_add(count).ok_or_else(no_free_port)?;
-    let mut spare = (end..=u16::MAX).map(at).filter(|address| real::can_bind(*address));
+    let is_free = |address: &SocketAddr| !ports.assigned.contains(address) && real::can_bind(*address);
+    let mut spare = (end..=u16::MAX).map(at).filter(is_free);
     let choose = |address| {
-        if real::can_bind(address) {
+        if is_free(&address) {
             return Ok(address);
         }
         let replacement = spare.next().ok_or_else(no_free_port)?;
         let owner = port_owner::owner_of(address.port()).map(|(pid, name)| format!(" by {name} (pid {pid})"));
-        port_warnings
-            .push(format!("{address} is already in use{}; using {replacement} instead", owner.unwrap_or_default()));
+        let owner = owner.unwrap_or_default();
+        ports.warnings.push(format!("{address} is already in use{owner}; using {replacement} instead"));
         Ok(replacement)
     };
-    (first..end).map(at).map(choose).collect()
+    let chosen = (first..end).map(at).map(choose).collect::<Result<Vec<_>, Failure>>()?;
+    ports.assigned.extend(&chosen);
+    Ok(chosen)
 }
 
 fn plan_nodes(addresses: &[NodeAddresses], dir: &Path, settings: Option<&Path>) -> Vec<Node> {

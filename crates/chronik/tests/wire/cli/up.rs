@@ -76,7 +76,7 @@ impl Drop for Up {
     }
 }
 
-/// Returns the first of five consecutive free ports, chosen below the ephemeral port range so that the OS does not
+/// Returns the first of ten consecutive free ports, chosen below the ephemeral port range so that the OS does not
 /// assign them to other tests.
 ///
 /// The guard serializes the tests. Two clusters that start concurrently would pick the same ports, including their HTTP
@@ -86,7 +86,7 @@ fn free_ports() -> (u16, MutexGuard<'static, ()>) {
     let guard = PORT_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let is_free = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     let mut candidates = (21_000..31_000).step_by(10).skip(std::process::id() as usize % 900);
-    (candidates.find(|first| (*first..first + 5).all(is_free)).expect("five consecutive ports should be free"), guard)
+    (candidates.find(|first| (*first..first + 10).all(is_free)).expect("ten consecutive ports should be free"), guard)
 }
 
 /// Runs a `chronik up` that is expected to fail, and returns its exit code and standard error.
@@ -141,7 +141,9 @@ fn local_cluster_can_be_stopped_and_grown() {
     assert_eq!(code, Some(78), "{error}");
     assert!(error.contains("has 3 nodes"), "{error}");
     drop(blocker);
-    let up = Up::start(&cli, port, &["--nodes", "4"]);
+    // The HTTP ports overlap the Kafka ports, so the first one must be replaced.
+    let up = Up::start(&cli, port, &["--nodes", "4", "--http-port", &(port + 3).to_string()]);
+    assert_eq!(up.node(2)[4], format!("http://127.0.0.1:{}/metrics", port + 4));
     assert_eq!(up.node(1)[1], format!("127.0.0.1:{port}"));
     assert_eq!(brokers(&up.node(4)[1]), [1, 2, 3, 4]);
     up.stop();
