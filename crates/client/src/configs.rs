@@ -135,9 +135,13 @@ impl Client {
         let request =
             IncrementalAlterConfigsRequest::default().with_resources(vec![entry]).with_validate_only(validate_only);
         let response = match resource.kind {
-            ResourceType::Broker | ResourceType::BrokerLogger => {
-                self.connection_for(resource).await?.call(&request).await?
-            }
+            ResourceType::Broker | ResourceType::BrokerLogger => match self.connection_for(resource).await {
+                // Metadata responses omit a fenced broker, but the controller still stores its configs.
+                Err(ClientError::UnknownBroker(_)) if resource.kind == ResourceType::Broker => {
+                    self.call_controller(&request).await?
+                }
+                connection => connection?.call(&request).await?,
+            },
             _ => self.call_controller(&request).await?,
         };
         let result =
