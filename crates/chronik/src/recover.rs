@@ -94,12 +94,30 @@ fn format_leaderless(leaderless: &[LeaderlessPartition]) -> String {
     text
 }
 
+/// Describes how to get from a recovered quorum back to full replication. `{node}` stands for the recovered node's ID.
+fn next_steps(removed_members: &[RemovedMember]) -> String {
+    let mut lost: Vec<_> = removed_members.iter().filter(|member| !member.is_running).map(|m| m.node_id).collect();
+    lost.sort_unstable();
+    let lost = lost.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
+    let lost = if lost.is_empty() { "NODE..." } else { &lost };
+    format!(
+        "Recovery complete: node {{node}} is now the only member of the metadata quorum. The removed nodes keep their\n\
+         replicas until you replace them. Next steps:\n\
+         \x20 1. Stop all other nodes, and start node {{node}}. Wait until `chronik node list` shows them as fenced.\n\
+         \x20 2. If a node still has its data, move __meta-0 out of its data directory, and start it with --join.\n\
+         \x20 3. For each lost node, start a node with an empty data directory and --join.\n\
+         \x20    With the lost node's --node-id, it copies that node's replicas. If the new nodes have new IDs, run:\n\
+         \x20      chronik node drain {lost}\n\
+         \x20      chronik node remove {lost}\n\
+         \x20 4. Run `chronik cluster status` until it exits with 0 and lists three voters. It prints the\n\
+         \x20    command that repairs each remaining problem."
+    )
+}
+
 fn format_text(recovery: &RecoveryReport, is_recovered: bool) -> String {
     let RecoveryReport { cluster_id, node_id, log_position, committed_end, removed_members, leaderless } = recovery;
     let last = if is_recovered {
-        "Recovery complete: node {node} is now the only member of the metadata quorum. Next steps:\n\
-             \x20 1. Start node {node}.\n\
-             \x20 2. To add another node back, stop it, move __meta-0 out of its data directory, and start it with --join."
+        next_steps(removed_members)
     } else {
         "Dry run: nothing was changed.\n\
              If other nodes survive, run this command on each and recover only the one with the highest (epoch, log end offset).\n\
@@ -107,6 +125,7 @@ fn format_text(recovery: &RecoveryReport, is_recovered: bool) -> String {
              and any other node that returns must discard its metadata and join again.\n\
              WARNING: Use --yes only if the missing voters are permanently lost. If they are only unreachable, they may still\n\
              form a majority, and you would have two diverging clusters with the same cluster ID."
+            .to_owned()
     };
     format!(
         "cluster {cluster_id}, node {node_id}: metadata epoch {epoch}, log end offset {end}, last known high watermark {committed_end}\n\

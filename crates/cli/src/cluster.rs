@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use crate::common::{CommonArgs, NODE_QUERY_TIMEOUT};
 use crate::disk_space::DiskUsage;
 use crate::error::CliError;
+use crate::repair_steps::repair_steps;
 use crate::replicas::stored_topics;
 use crate::report::{Output, Report, check_failures, print_json, print_line};
 
@@ -104,6 +105,8 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
     };
     let members = quorum.as_ref().ok().and_then(Option::as_ref).map(quorum_report);
     let failures = brokers.failure_count() + members.as_ref().map_or(0, Report::failure_count);
+    // Without a controller, the metadata can be outdated, and none of the steps would work.
+    let steps = if quorum.is_ok() { repair_steps(client, &metadata).await } else { Vec::new() };
     match output {
         Output::Json => {
             let quorum_json = |quorum: &Quorum| {
@@ -116,6 +119,7 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
                 "cluster_id": cluster_id, "controller": metadata.controller_id, "brokers": brokers.json(),
                 "topics": topics, "partitions": count, "leaderless_partitions": leaderless,
                 "under_replicated_partitions": under_replicated, "quorum": quorum.as_ref().ok().map(|described| described.as_ref().map(quorum_json)),
+                "repair_steps": steps,
             }))?;
         }
         Output::Table => {
@@ -131,6 +135,7 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
                 ))?;
                 print_table(members)?;
             }
+            steps.iter().try_for_each(|step| print_line(&format!("\n{step}")))?;
         }
     }
     if let Err(error) = &quorum {

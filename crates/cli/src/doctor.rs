@@ -1,5 +1,6 @@
 //! `chronik doctor`: connects to the bootstrap server and to each advertised address as a client would, and reports the
-//! step that fails. It also checks each broker's disk space.
+//! step that fails. It also checks each broker's disk space, and reports offline replicas with the command that
+//! repairs them.
 //!
 //! The most common problem is a broker that is reachable at its bootstrap address but advertises an address that
 //! clients cannot reach.
@@ -14,6 +15,7 @@ use serde_json::{Value, json};
 use crate::common::CommonArgs;
 use crate::disk_space::DiskUsage;
 use crate::error::CliError;
+use crate::repair_steps::repair_steps;
 use crate::report::{Output, Report};
 
 #[derive(Debug, ClapArgs)]
@@ -44,6 +46,11 @@ pub async fn run(args: Args) -> Result<(), CliError> {
                 }
                 (None, None) => {}
             }
+        }
+    }
+    if let Ok(all_topics) = client.metadata(None, false).await {
+        for step in repair_steps(&mut client, &all_topics).await {
+            report.add_failure(vec![json!("replication")], &step);
         }
     }
     if args.common.output == Output::Table && metadata.brokers.is_empty() {

@@ -29,7 +29,11 @@ impl FromStr for BootstrapServers {
 
 /// Reads up to 1 MiB of UTF-8 text from a file or pipe.
 pub fn read_text(path: &Path) -> Result<String, CliError> {
-    let text =
-        real::read_to_end(path, MAX_INPUT_FILE_BYTES).and_then(|b| String::from_utf8(b).map_err(io::Error::other));
+    read_text_up_to(path, MAX_INPUT_FILE_BYTES)
+}
+
+/// Reads up to `max_bytes` of UTF-8 text from a file or pipe.
+pub fn read_text_up_to(path: &Path, max_bytes: u64) -> Result<String, CliError> {
+    let text = real::read_to_end(path, max_bytes).and_then(|b| String::from_utf8(b).map_err(io::Error::other));
     text.map_err(|e| CliError::Usage(format!("cannot read {}: {e}", path.display())))
 }

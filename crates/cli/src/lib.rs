@@ -47,6 +47,8 @@ mod profile;
 mod progress;
 mod quota;
 mod ready;
+mod reassignment;
+mod repair_steps;
 mod replicas;
 mod report;
 mod settings;
@@ -85,7 +87,7 @@ pub enum Command {
     Acl(acl::Args),
     /// List, check, drain or remove cluster nodes
     Node(node::Args),
-    /// Rebalance replicas and preferred leaders across nodes while minimizing the data copied
+    /// Spread each topic's replicas and leaders, and the bytes on disk, evenly over nodes and racks
     Balance(balance::Args),
     /// Back up records, committed offsets, configs, ACLs and users to a directory, or verify a backup
     Backup(backup::BackupArgs),

@@ -2,6 +2,7 @@
 
 use chronik_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use chronik_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId, ListPartitionReassignmentsRequest};
+use chronik_protocol::request::Message;
 
 use crate::client::Client;
 use crate::error::{ApiError, ClientError, check_error};
@@ -10,6 +11,8 @@ use crate::metadata::topic_name;
 /// The maximum number of partitions per request. The controller commits each request as one metadata log entry, whose
 /// size is limited.
 const MAX_PARTITIONS_PER_REQUEST: usize = 5_000;
+/// The first AlterPartitionReassignments version that can forbid a change of the replication factor.
+const MIN_RESIZE_CHECK_VERSION: i16 = 1;
 
 /// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +27,18 @@ pub struct Reassignment {
     pub adding: Vec<i32>,
     /// The broker IDs of the replicas being removed.
     pub removing: Vec<i32>,
+}
+
+impl Reassignment {
+    /// Returns the topic name and the partition index.
+    pub fn key(&self) -> (String, i32) {
+        (self.topic.clone(), self.partition)
+    }
+
+    /// Returns the replicas that the partition has when the reassignment completes, preferred leader first.
+    pub fn target(&self) -> Vec<i32> {
+        self.replicas.iter().copied().filter(|id| !self.removing.contains(id)).collect()
+    }
 }
 
 /// A topic name, a partition index, and the target replicas with the preferred leader first. `None` cancels the
@@ -42,9 +57,23 @@ impl Client {
         &mut self,
         partitions: &[ReassignmentTarget],
     ) -> Result<Vec<(String, i32, ApiError)>, ClientError> {
+        self.reassign_with(partitions, true).await
+    }
+
+    /// Works like [`Client::reassign`]. Unless `may_resize` is set, the controller rejects each reassignment that would
+    /// change a replication factor (KIP-860).
+    ///
+    /// # Errors
+    ///
+    /// Also returns [`ClientError::UnsupportedVersion`] if `may_resize` is not set and the cluster cannot check that.
+    pub async fn reassign_with(
+        &mut self,
+        partitions: &[ReassignmentTarget],
+        may_resize: bool,
+    ) -> Result<Vec<(String, i32, ApiError)>, ClientError> {
         let mut failed = Vec::new();
         for chunk in partitions.chunks(MAX_PARTITIONS_PER_REQUEST) {
-            failed.extend(self.reassign_chunk(chunk).await?);
+            failed.extend(self.reassign_chunk(chunk, may_resize).await?);
         }
         Ok(failed)
     }
@@ -52,6 +81,7 @@ impl Client {
     async fn reassign_chunk(
         &mut self,
         partitions: &[ReassignmentTarget],
+        may_resize: bool,
     ) -> Result<Vec<(String, i32, ApiError)>, ClientError> {
         let mut topics: Vec<ReassignableTopic> = Vec::new();
         for (topic, partition, replicas) in partitions {
@@ -64,8 +94,12 @@ impl Client {
                 }
             }
         }
-        let request = AlterPartitionReassignmentsRequest::default().with_topics(topics);
-        let response = self.call_controller(&request).await?;
+        let request = AlterPartitionReassignmentsRequest::default()
+            .with_topics(topics)
+            .with_allow_replication_factor_change(may_resize);
+        let supported = <AlterPartitionReassignmentsRequest as Message>::VERSIONS;
+        let min_version = if may_resize { supported.min } else { MIN_RESIZE_CHECK_VERSION };
+        let response = self.controller().await?.call_with(min_version..=supported.max, |_| request).await?;
         check_error(response.error_code, response.error_message.as_ref())?;
         let mut failed = Vec::new();
         for topic in response.responses {
@@ -78,7 +112,7 @@ impl Client {
         Ok(failed)
     }
 
-    /// Lists the partition reassignments in progress.
+    /// Lists the partition reassignments in progress, sorted by topic and partition.
     ///
     /// # Errors
     ///
@@ -96,6 +130,8 @@ impl Client {
                 removing: ids(partition.removing_replicas),
             })
         });
-        Ok(reassignments.collect())
+        let mut reassignments: Vec<_> = reassignments.collect();
+        reassignments.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        Ok(reassignments)
     }
 }

@@ -16,6 +16,7 @@ mod leader_election;
 mod log_dirs;
 mod metadata_quorum;
 mod producer;
+mod reassign_partitions;
 mod topics;
 
 use std::ffi::OsString;
@@ -86,6 +87,7 @@ pub fn run(args: &[OsString]) -> Option<u8> {
         "kafka-console-consumer" => run_tool(args, consumer::run),
         "kafka-consumer-groups" => run_tool(args, groups::run),
         "kafka-broker-api-versions" => run_tool(args, broker_api_versions::run),
+        "kafka-reassign-partitions" => run_tool(args, reassign_partitions::run),
         "kafka-configs" => run_tool(args, configs::run),
         "kafka-leader-election" => run_tool(args, leader_election::run),
         "kafka-log-dirs" => run_tool(args, log_dirs::run),

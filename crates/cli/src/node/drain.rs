@@ -1,154 +1,208 @@
-//! `chronik node drain`: moves a node's replicas and leadership to other nodes, and reports anything that cannot be
-//! moved.
+//! `chronik node drain`: moves the replicas and leadership of nodes to other nodes, and reports anything that cannot be
+//! moved. For offline nodes, this restores the replication factor.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use chronik_client::{ApiError, Client, ClientError, ConfigChange, Metadata, PartitionInfo};
+use chronik_client::{
+    Client, ClientError, ConfigChange, ElectionType, Metadata, PartitionInfo, Reassignment, TopicPartition,
+};
+use chronik_metadata::balance::drain;
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::types::BrokerId;
 use clap::Args;
-use indicatif::{HumanBytes, HumanDuration};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::partition_cells;
 use crate::common::parse_duration;
 use crate::error::CliError;
-use crate::replicas::{DRAIN_CONFIG, ReplicaPlanner, broker_resource, log_sizes, partitions};
+use crate::reassignment::throttle::ThrottleArg;
+use crate::reassignment::{
+    Assignment, CopyProgress, POLL_INTERVAL, Rejected, cancel, controller_metadata, is_not_reassigning, join, start,
+    without,
+};
+use crate::replicas::{DRAIN_CONFIG, broker_resource, partitions};
 use crate::report::{Output, Report};
-
-/// How often the command checks the progress of moving the replicas off the node.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// A topic name, a partition index, and the error with which the controller rejected that partition's reassignment.
-type RejectedReassignment = (String, i32, ApiError);
 
 #[derive(Debug, Args)]
 pub struct Drain {
-    /// ID of the node to move replicas and partition leadership away from
-    #[arg(value_name = "NODE")]
-    id: i32,
-    /// Return the node to service, and cancel unfinished reassignments away from it
-    #[arg(long)]
+    /// IDs of the nodes to move replicas and partition leadership away from
+    #[arg(required = true, value_name = "NODE")]
+    ids: Vec<i32>,
+    /// Return the nodes to service, and cancel unfinished reassignments away from them
+    #[arg(long, conflicts_with = "throttle")]
     undo: bool,
-    /// Move only leadership and keep the replicas on the node, for example before a short restart
-    #[arg(long, conflicts_with = "undo")]
+    /// Move only leadership and keep the replicas on the nodes, for example before a short restart
+    #[arg(long, conflicts_with_all = ["undo", "throttle"])]
     keep_replicas: bool,
+    /// Also move the partitions that have no leader without these nodes, by an unclean election. Records that only
+    /// these nodes have are permanently lost
+    #[arg(long, conflicts_with_all = ["undo", "keep_replicas"])]
+    accept_data_loss: bool,
+    #[command(flatten)]
+    throttle: ThrottleArg,
     /// Wait up to this duration for the drain to complete
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "30s")]
     timeout: Duration,
 }
 
+/// What is left on the drained nodes at one moment.
+struct Remaining {
+    metadata: Metadata,
+    /// The reassignments that remove a replica from one of the nodes.
+    moving: Vec<Reassignment>,
+}
+
+/// The results of the requests that a drain has sent so far.
+#[derive(Default)]
+struct Changes {
+    rejected: Rejected,
+    /// The partitions that got their leader by an unclean election.
+    elected: Vec<TopicPartition>,
+}
+
 impl Drain {
     pub async fn run(&self, client: &mut Client, output: Output) -> Result<(), CliError> {
-        let id = self.id;
-        let nodes = client.nodes().await?;
-        let Some(node) = nodes.iter().find(|node| node.id == id) else {
+        let mut nodes = client.nodes().await?;
+        if let Some(id) = self.ids.iter().find(|id| nodes.iter().all(|node| node.id != **id)) {
             return Err(CliError::Failed(format!("node {id} is not registered in the cluster")));
-        };
-        let mut report = Report::new(&["node", "topic", "partition", "result"]);
-        let change = match self.undo {
+        }
+        nodes.retain(|node| self.ids.contains(&node.id));
+        let change = [match self.undo {
             true => ConfigChange::Delete(DRAIN_CONFIG.to_owned()),
             false => ConfigChange::Set(DRAIN_CONFIG.to_owned(), "true".to_owned()),
-        };
-        // A fenced node cannot be reached to change its config. It also leads no partitions.
-        if !node.is_fenced {
-            client.alter_configs(&broker_resource(id), &[change], false).await?;
+        }];
+        // An offline node that only loses its replicas is not marked, so that a new node can take over its ID.
+        for node in nodes.iter().filter(|node| !node.is_fenced || self.undo || self.keep_replicas) {
+            client.alter_configs(&broker_resource(node.id), &change, false).await?;
         }
+        let mut report = Report::new(&["node", "topic", "partition", "result"]);
         if self.undo {
-            report.add_row(vec![json!(id), Value::Null, Value::Null, json!("returned to service")]);
-            for (topic, partition, e) in self.cancel_reassignments(client).await? {
-                report.add_api_error(partition_cells(id, &topic, partition), &e);
-            }
+            nodes.iter().for_each(|node| report.add_row(node_cells(node.id, "returned to service")));
+            self.cancel_reassignments(client, &mut report).await?;
             return report.print(output);
         }
-        let (moving, rejected) =
-            if self.keep_replicas { Default::default() } else { self.move_replicas(client).await? };
-        let (started, initial_bytes) = (Instant::now(), self.bytes_to_copy(client).await?);
-        let deadline = Instant::now() + self.timeout;
-        let final_metadata = loop {
-            let metadata = client.metadata(None, false).await?;
-            if !self.is_in_progress(&metadata, &moving) || Instant::now() > deadline {
-                break metadata;
+        let (mut changes, mut progress) = (Changes::default(), CopyProgress::new());
+        let mut remaining = self.move_and_wait(client, &mut changes, &mut progress).await?;
+        for node in &nodes {
+            let is_marked = !node.is_fenced || self.keep_replicas;
+            report.add_row(node_cells(node.id, if is_marked { "drained" } else { "offline" }));
+            if remaining.is_controller(node.id) {
+                report.mark_unhealthy(
+                    "the node is still the active controller: check that another voter is online and not drained, \
+                     then run the command again",
+                );
             }
-            sleep(POLL_INTERVAL).await;
-        };
-        let result = if node.is_fenced { "offline" } else { "drained" };
-        report.add_row(vec![json!(id), Value::Null, Value::Null, json!(result)]);
-        if final_metadata.controller_id == id && final_metadata.brokers.len() > 1 {
-            report.mark_unhealthy(
-                "the node is still the active controller: check that another voter is online and not drained, then \
-                 run the command again",
-            );
+            self.report_remaining_replicas(&mut report, node.id, &remaining, &changes.rejected);
         }
-        self.report_remaining_replicas(&mut report, &final_metadata, &moving, &rejected);
-        let moving_count = self
-            .hosted_partitions(&final_metadata)
-            .filter(|(topic, p)| moving.contains(&((*topic).to_owned(), p.index)))
-            .count();
-        if moving_count > 0 {
-            let bytes = self.bytes_to_copy(client).await?;
-            let rate = initial_bytes.saturating_sub(bytes) as f64 / started.elapsed().as_secs_f64();
-            let time = Duration::try_from_secs_f64(bytes as f64 / rate).ok().filter(|_| bytes > 0);
-            let time = time.map(|time| format!(" (about {} remaining)", HumanDuration(time))).unwrap_or_default();
-            let reason = format!(
-                "{moving_count} partitions are still being copied to other nodes, and {} of data are left to \
-                 copy{time}; run the same command again to keep waiting",
-                HumanBytes(bytes)
-            );
-            report.add_failure(vec![json!(id)], &reason);
+        for (topic, partition) in &changes.elected {
+            let result = json!("unclean election: records that only the drained nodes had are lost");
+            report.add_row(vec![Value::Null, json!(topic), json!(partition), result]);
         }
+        let leaderless: BTreeSet<_> = self.leaderless(&remaining).map(|(topic, p)| key(topic, p)).collect();
+        remaining.moving.retain(|moving| !leaderless.contains(&moving.key()));
+        if !remaining.moving.is_empty() {
+            let summary = progress.summary(client, &remaining.moving).await?;
+            let node = if let [id] = self.ids[..] { json!(id) } else { json!(self.ids) };
+            report.add_failure(vec![node], &format!("{summary}; run the same command again to keep waiting"));
+        }
+        drop(progress);
+        self.throttle.finish(client, !self.keep_replicas).await?;
         report.print(output)
     }
 
-    /// Cancels the reassignments in progress that remove only this node. Returns the cancellations that the controller
-    /// rejected.
-    async fn cancel_reassignments(&self, client: &mut Client) -> Result<Vec<RejectedReassignment>, ClientError> {
-        let moving =
-            client.reassignments().await?.into_iter().filter(|reassignment| reassignment.removing == [self.id]);
-        let cancellations: Vec<_> =
-            moving.map(|reassignment| (reassignment.topic, reassignment.partition, None)).collect();
-        let mut rejected = client.reassign(&cancellations).await?;
-        // A reassignment that has completed in the meantime is not an error.
-        rejected.retain(|(_, _, e)| !e.is(ErrorCode::NoReassignmentInProgress));
-        Ok(rejected)
-    }
-
-    /// Returns the number of bytes that the new replicas must still copy to replace this node's replicas.
-    async fn bytes_to_copy(&self, client: &mut Client) -> Result<u64, ClientError> {
+    /// Cancels the reassignments in progress that remove only the drained nodes.
+    async fn cancel_reassignments(&self, client: &mut Client, report: &mut Report) -> Result<(), ClientError> {
         let mut moving = client.reassignments().await?;
-        moving.retain(|reassignment| reassignment.removing.contains(&self.id));
-        if moving.is_empty() {
-            return Ok(0);
-        }
-        let (source_sizes, mut remaining) = (log_sizes(client, self.id).await, 0);
-        for node in moving.iter().flat_map(|reassignment| reassignment.adding.clone()).collect::<BTreeSet<_>>() {
-            let target_sizes = log_sizes(client, node).await;
-            for reassignment in moving.iter().filter(|reassignment| reassignment.adding.contains(&node)) {
-                let key = (reassignment.topic.clone(), reassignment.partition);
-                let [total, copied] = [&source_sizes, &target_sizes].map(|sizes| sizes.get(&key).copied().unwrap_or(0));
-                remaining += total.saturating_sub(copied);
+        moving.retain(|moving| !moving.removing.is_empty() && without(&moving.removing, &self.ids).is_empty());
+        let rejected = cancel(client, &moving.iter().map(Reassignment::key).collect::<Vec<_>>()).await?;
+        for moving in &moving {
+            // A reassignment that has completed in the meantime is not an error.
+            if let Some(e) = rejected.get(&moving.key()).filter(|e| !is_not_reassigning(e)) {
+                report.add_api_error(partition_cells(moving.removing[0], &moving.topic, moving.partition), e);
             }
         }
-        Ok(remaining)
+        self.throttle.finish(client, !moving.is_empty()).await
     }
 
-    fn report_remaining_replicas(
+    /// Starts the reassignments, and waits until nothing more can leave the nodes or the timeout expires.
+    async fn move_and_wait(
         &self,
-        report: &mut Report,
-        metadata: &Metadata,
-        moving: &BTreeSet<(String, i32)>,
-        rejected: &[RejectedReassignment],
-    ) {
-        let (id, mut follower_count) = (self.id, 0);
-        for (topic, partition) in self.hosted_partitions(metadata) {
-            let error = rejected.iter().find(|(name, index, _)| name == topic && *index == partition.index);
+        client: &mut Client,
+        changes: &mut Changes,
+        progress: &mut CopyProgress,
+    ) -> Result<Remaining, ClientError> {
+        let (started, mut planned_with_leaderless) = (Instant::now(), usize::MAX);
+        loop {
+            let mut moving = client.reassignments().await?;
+            moving.retain(|moving| !self.keep_replicas && moving.removing.iter().any(|id| self.ids.contains(id)));
+            let remaining = Remaining { metadata: controller_metadata(client).await?, moving };
+            // A partition that gets a leader while the command waits can move too.
+            let leaderless = self.leaderless(&remaining).count();
+            if !self.keep_replicas && leaderless < planned_with_leaderless {
+                planned_with_leaderless = leaderless;
+                changes.rejected = self.move_replicas(client).await?;
+                continue;
+            }
+            if !self.is_in_progress(&remaining) || started.elapsed() > self.timeout {
+                return Ok(remaining);
+            }
+            if self.accept_data_loss {
+                self.elect_uncleanly(client, &remaining, changes).await?;
+            }
+            progress.update(client, &remaining.moving).await;
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn move_replicas(&self, client: &mut Client) -> Result<Rejected, ClientError> {
+        let mut assignment = Assignment::load(client).await?;
+        // Without some sizes, the plan is still valid and only spreads the bytes less evenly.
+        assignment.load_sizes(client).await;
+        let ids = BrokerId::from_integers(&self.ids);
+        let plan = drain(&assignment.nodes, &assignment.partitions, &ids, self.accept_data_loss);
+        let targets = assignment.targets(&plan);
+        self.throttle.apply(client, &targets).await?;
+        start(client, &targets, false).await
+    }
+
+    /// Requests an unclean election for each partition whose offline replicas are all on the drained nodes.
+    async fn elect_uncleanly(
+        &self,
+        client: &mut Client,
+        remaining: &Remaining,
+        changes: &mut Changes,
+    ) -> Result<(), ClientError> {
+        let is_lost = |p: &PartitionInfo| without(&remaining.offline_replicas(p), &self.ids).is_empty();
+        let lost: Vec<_> = self.leaderless(remaining).filter(|(_, p)| is_lost(p)).map(|(t, p)| key(t, p)).collect();
+        if lost.is_empty() {
+            return Ok(());
+        }
+        for (topic, partition, result) in client.elect_leaders(ElectionType::Unclean, Some(&lost)).await? {
+            match result {
+                Ok(()) => changes.elected.push((topic, partition)),
+                // The election is possible only after the running replicas have reported their logs.
+                Err(e) if e.is(ErrorCode::EligibleLeadersNotAvailable) || e.is(ErrorCode::ElectionNotNeeded) => {}
+                Err(e) => changes.rejected.extend([((topic, partition), e)]),
+            }
+        }
+        Ok(())
+    }
+
+    fn report_remaining_replicas(&self, report: &mut Report, id: i32, remaining: &Remaining, rejected: &Rejected) {
+        let leaving = remaining.moving.iter().filter(|moving| moving.removing.contains(&id));
+        let leaving: BTreeSet<_> = leaving.map(Reassignment::key).collect();
+        let mut follower_count = 0;
+        for (topic, partition) in partitions(&remaining.metadata).filter(|(_, p)| p.replicas.contains(&id)) {
+            let cells = partition_cells(id, topic, partition.index);
             let reason = match partition.replicas.len() {
-                _ if moving.contains(&(topic.to_owned(), partition.index)) => continue,
-                _ if let Some((_, _, e)) = error => {
-                    report.add_api_error(partition_cells(id, topic, partition.index), e);
+                _ if let Some(e) = rejected.get(&key(topic, partition)) => {
+                    report.add_api_error(cells, e);
                     continue;
                 }
+                _ if partition.leader < 0 && !self.keep_replicas => &self.explain_leaderless(remaining, partition),
+                _ if leaving.contains(&key(topic, partition)) => continue,
                 _ if partition.leader != id => {
                     follower_count += 1;
                     continue;
@@ -158,59 +212,78 @@ impl Drain {
                 }
                 1 => "the partition's only replica is on this node, and no other node is available to host it",
                 _ => {
-                    "cannot move leadership because no other replica is in sync; start the nodes that host the other \
-                     replicas"
+                    "cannot move leadership because no other replica is in sync or all are drained; start the nodes \
+                     that host the other replicas"
                 }
             };
-            report.add_failure(partition_cells(id, topic, partition.index), reason);
+            report.add_failure(cells, reason);
         }
         if follower_count > 0 && !self.keep_replicas {
             let kept =
                 format!("the node keeps {follower_count} follower replicas: no other node is available to host them");
-            report.add_row(vec![json!(id), Value::Null, Value::Null, json!(kept)]);
-        }
-    }
-
-    /// Starts reassigning this node's replicas to other nodes, skipping partitions for which no replacement node is
-    /// available. Returns the partitions that are moving, including those that already were, and the rejected
-    /// reassignments.
-    async fn move_replicas(
-        &self,
-        client: &mut Client,
-    ) -> Result<(BTreeSet<(String, i32)>, Vec<RejectedReassignment>), ClientError> {
-        let metadata = client.metadata(None, false).await?;
-        let mut planner = ReplicaPlanner::load(client, &metadata).await?;
-        let (mut targets, mut moving) = (Vec::new(), BTreeSet::new());
-        for (topic, partition) in self.hosted_partitions(&metadata) {
-            match planner.replace_node(topic, partition, self.id) {
-                Some(Ok(new_replicas)) => targets.push((topic.to_owned(), partition.index, Some(new_replicas))),
-                Some(Err(_)) => continue,
-                None => {}
+            match remaining.is_running(id) {
+                true => report.add_row(node_cells(id, &kept)),
+                false => report.add_failure(vec![json!(id)], &format!("{kept}; add a node, and drain again")),
             }
-            moving.insert((topic.to_owned(), partition.index));
         }
-        let rejected = client.reassign(&targets).await?;
-        for (topic, partition, _) in &rejected {
-            moving.remove(&(topic.clone(), *partition));
-        }
-        Ok((moving, rejected))
     }
 
-    fn hosted_partitions<'a>(&self, metadata: &'a Metadata) -> impl Iterator<Item = (&'a str, &'a PartitionInfo)> {
-        let id = self.id;
-        partitions(metadata).filter(move |(_, partition)| partition.replicas.contains(&id))
+    fn explain_leaderless(&self, remaining: &Remaining, partition: &PartitionInfo) -> String {
+        let offline = remaining.offline_replicas(partition);
+        let others = without(&offline, &self.ids);
+        let remedy = if !others.is_empty() {
+            format!("start or also drain its other offline nodes ({})", join(others, ", "))
+        } else if self.accept_data_loss {
+            "no running node could be elected yet; check that a node is available, and run the command again".to_owned()
+        } else if offline.len() < partition.replicas.len() {
+            "run the command again after unclean.recovery.timeout.ms, and if there is still no leader, add \
+             --accept-data-loss to continue with the records of the running replicas"
+                .to_owned()
+        } else {
+            "start one of its nodes, or add --accept-data-loss to continue without its records".to_owned()
+        };
+        format!("the partition has no leader to copy from; {remedy}")
     }
 
-    /// Returns whether the drain command should keep waiting. It waits while a replica is being moved off the node, or
-    /// while the node has a role that another node could take over: active controller, or leader of a replicated
-    /// partition.
-    fn is_in_progress(&self, metadata: &Metadata, moving: &BTreeSet<(String, i32)>) -> bool {
-        let is_controller = metadata.controller_id == self.id && metadata.brokers.len() > 1;
-        let is_moving = |topic: &str, partition: &PartitionInfo| moving.contains(&(topic.to_owned(), partition.index));
-        let can_move_leader = |partition: &PartitionInfo| partition.leader == self.id && partition.replicas.len() > 1;
-        is_controller
-            || self
-                .hosted_partitions(metadata)
-                .any(|(topic, partition)| can_move_leader(partition) || is_moving(topic, partition))
+    fn hosted<'a>(&self, remaining: &'a Remaining) -> impl Iterator<Item = (&'a str, &'a PartitionInfo)> {
+        partitions(&remaining.metadata).filter(|(_, p)| p.replicas.iter().any(|id| self.ids.contains(id)))
     }
+
+    fn leaderless<'a>(&self, remaining: &'a Remaining) -> impl Iterator<Item = (&'a str, &'a PartitionInfo)> {
+        self.hosted(remaining).filter(|(_, partition)| partition.leader < 0)
+    }
+
+    /// Returns whether the command should keep waiting. It waits while a replica is moving off the nodes or could do so
+    /// after an election, and while one of them has a role that another node could take over: active controller, or
+    /// leader of a replicated partition.
+    fn is_in_progress(&self, remaining: &Remaining) -> bool {
+        let can_move_leader = |p: &PartitionInfo| self.ids.contains(&p.leader) && p.replicas.len() > 1;
+        let may_get_leader = |p: &PartitionInfo| remaining.offline_replicas(p).len() < p.replicas.len();
+        !remaining.moving.is_empty()
+            || self.ids.iter().any(|id| remaining.is_controller(*id))
+            || self.hosted(remaining).any(|(_, partition)| can_move_leader(partition))
+            || !self.keep_replicas && self.leaderless(remaining).any(|(_, partition)| may_get_leader(partition))
+    }
+}
+
+impl Remaining {
+    fn is_controller(&self, id: i32) -> bool {
+        self.metadata.controller_id == id && self.metadata.brokers.len() > 1
+    }
+
+    fn is_running(&self, id: i32) -> bool {
+        self.metadata.brokers.iter().any(|broker| broker.id == id)
+    }
+
+    fn offline_replicas(&self, partition: &PartitionInfo) -> Vec<i32> {
+        partition.replicas.iter().copied().filter(|id| !self.is_running(*id)).collect()
+    }
+}
+
+fn key(topic: &str, partition: &PartitionInfo) -> TopicPartition {
+    (topic.to_owned(), partition.index)
+}
+
+fn node_cells(id: i32, result: &str) -> Vec<Value> {
+    vec![json!(id), Value::Null, Value::Null, json!(result)]
 }

@@ -30,7 +30,7 @@ enum Command {
     /// affected partitions if they do not
     SafeToStop(safe_to_stop::SafeToStop),
     /// Move a node's replicas, partition leadership and group coordination to other nodes, and assign it no new
-    /// partitions
+    /// partitions. For an offline node, this replaces its replicas
     Drain(drain::Drain),
     /// Permanently remove a node that is stopped and hosts no replicas
     Remove(Remove),
@@ -38,9 +38,9 @@ enum Command {
 
 #[derive(Debug, ClapArgs)]
 struct Remove {
-    /// ID of the node to remove
-    #[arg(value_name = "NODE")]
-    id: i32,
+    /// IDs of the nodes to remove
+    #[arg(required = true, value_name = "NODE")]
+    ids: Vec<i32>,
 }
 
 pub async fn run(args: Args) -> Result<(), CliError> {
@@ -102,10 +102,12 @@ async fn quorum(client: &mut Client) -> Result<Quorum, CliError> {
 
 async fn run_remove(client: &mut Client, output: Output, args: &Remove) -> Result<(), CliError> {
     let mut report = Report::new(&["node", "result"]);
-    match client.unregister_broker(args.id).await {
-        Ok(()) => report.add_row(vec![json!(args.id), json!("removed")]),
-        Err(ClientError::Api(e)) => report.add_api_error(vec![json!(args.id)], &e),
-        Err(e) => return Err(e.into()),
+    for id in &args.ids {
+        match client.unregister_broker(*id).await {
+            Ok(()) => report.add_row(vec![json!(id), json!("removed")]),
+            Err(ClientError::Api(e)) => report.add_api_error(vec![json!(id)], &e),
+            Err(e) => return Err(e.into()),
+        }
     }
     report.print(output)
 }

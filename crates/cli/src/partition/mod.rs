@@ -1,6 +1,7 @@
 //! `chronik partition`: changes the leaders and replicas of partitions.
 
 pub mod elect;
+mod reassign;
 
 use clap::{Args as ClapArgs, Subcommand};
 
@@ -19,11 +20,20 @@ pub struct Args {
 enum Command {
     /// Move leadership to the preferred replicas, or elect a leader for partitions that have none
     Elect(elect::Elect),
+    /// Move the replicas of partitions to the given nodes
+    Reassign(reassign::Reassign),
+    /// List the reassignments in progress, wait for them, or change their throttle
+    Reassignments(reassign::List),
+    /// Cancel reassignments, which returns the partitions to their original replicas
+    Cancel(reassign::Cancel),
 }
 
 pub async fn run(args: Args) -> Result<(), CliError> {
-    let mut client = args.common.client()?;
+    let (client, output) = (&mut args.common.client()?, args.common.output);
     match args.command {
-        Command::Elect(elect) => elect.run(&mut client, args.common.output).await,
+        Command::Elect(elect) => elect.run(client, output).await,
+        Command::Reassign(reassign) => reassign.run(client, output).await,
+        Command::Reassignments(list) => list.run(client, output).await,
+        Command::Cancel(cancel) => cancel.run(client, output).await,
     }
 }

@@ -2,13 +2,13 @@
 //! records.
 
 mod offsets;
+mod replication_factor;
 mod sizes;
 
 use std::collections::BTreeMap;
 
 use chronik_client::{
-    ApiError, Client, ClientError, ConfigChange, Metadata, NewTopic, Reassignment, ReassignmentTarget, Resource,
-    ResourceType, TopicInfo,
+    ApiError, Client, ClientError, ConfigChange, Metadata, NewTopic, Reassignment, Resource, ResourceType, TopicInfo,
 };
 use chronik_protocol::error::ErrorCode;
 use chronik_storage::partition_metadata::encode_id;
@@ -19,7 +19,6 @@ use tokio::time::timeout;
 use self::sizes::ReplicaSizes;
 use crate::common::{CommonArgs, NODE_QUERY_TIMEOUT, parse_key_value};
 use crate::error::CliError;
-use crate::replicas::ReplicaPlanner;
 use crate::report::{Output, Report, format_size, print_json, print_line};
 
 pub use offsets::query_offsets;
@@ -125,7 +124,8 @@ struct Alter {
     /// Increase the partition count to this total
     #[arg(short, long)]
     partitions: Option<i32>,
-    /// Change the replication factor. New replicas join the ISR after they catch up
+    /// Change the replication factor, and replace the replicas on offline nodes. New replicas join the ISR after they
+    /// catch up
     #[arg(short, long, value_parser = clap::value_parser!(u16).range(1..))]
     replication_factor: Option<u16>,
     /// Set a topic config. Can be repeated
@@ -355,8 +355,8 @@ async fn run_alter(client: &mut Client, output: Output, args: Alter) -> Result<(
         };
         results.push((name, altered));
     }
-    if let Some(replication_factor) = args.replication_factor {
-        change_replication_factor(client, &mut results, replication_factor.into(), args.dry_run).await?;
+    if let Some(factor) = args.replication_factor {
+        replication_factor::change(client, &mut results, factor.into(), args.dry_run).await?;
     }
     let mut report = Report::new(&["topic", "result"]);
     for (name, altered) in results {
@@ -388,52 +388,6 @@ async fn alter_one(
         }
     }
     Ok(())
-}
-
-/// Starts the reassignments that change the replication factor of each topic in `topics` that has no error yet, and
-/// stores any new errors there. The new replicas catch up in the background.
-async fn change_replication_factor(
-    client: &mut Client,
-    topics: &mut [(String, Result<(), ApiError>)],
-    replication_factor: usize,
-    dry_run: bool,
-) -> Result<(), ClientError> {
-    let metadata = client.metadata(None, false).await?;
-    let mut planner = ReplicaPlanner::load(client, &metadata).await?;
-    let mut targets = Vec::new();
-    for (name, result) in topics.iter_mut().filter(|(_, result)| result.is_ok()) {
-        match plan_reassignments(&metadata, &mut planner, name, replication_factor) {
-            Ok(partitions) => targets.extend(partitions),
-            Err(e) => *result = Err(e),
-        }
-    }
-    if dry_run {
-        return Ok(());
-    }
-    for (topic, _, e) in client.reassign(&targets).await? {
-        topics.iter_mut().filter(|(name, _)| *name == topic).for_each(|(_, result)| *result = Err(e.clone()));
-    }
-    Ok(())
-}
-
-/// Returns the reassignments needed to give every partition of a topic the requested replication factor.
-fn plan_reassignments(
-    metadata: &Metadata,
-    planner: &mut ReplicaPlanner,
-    name: &str,
-    replication_factor: usize,
-) -> Result<Vec<ReassignmentTarget>, ApiError> {
-    let topic = metadata.topics.iter().find(|(topic_name, _)| topic_name == name).map(|(_, topic)| topic.clone());
-    let topic = topic.ok_or_else(|| ApiError::from(ErrorCode::UnknownTopicOrPartition))??;
-    let mut targets = Vec::new();
-    for partition in &topic.partitions {
-        let resized = planner.resize(name, partition, replication_factor);
-        let resized = resized.map_err(|e| ApiError { code: e.code().code(), message: Some(e.to_string()) })?;
-        if resized != planner.target(name, partition) {
-            targets.push((name.to_owned(), partition.index, Some(resized)));
-        }
-    }
-    Ok(targets)
 }
 
 async fn run_delete(client: &mut Client, output: Output, args: &Delete) -> Result<(), CliError> {

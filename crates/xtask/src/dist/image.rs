@@ -35,6 +35,7 @@ const KAFKA_TOOLS: &[&str] = &[
     "leader-election",
     "log-dirs",
     "metadata-quorum",
+    "reassign-partitions",
     "topics",
 ];
 

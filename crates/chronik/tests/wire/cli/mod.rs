@@ -13,7 +13,7 @@ mod connection_errors;
 mod debug_bundle;
 mod environment;
 mod groups;
-mod harness;
+pub mod harness;
 mod incident;
 mod kafka_tools;
 mod lag;

@@ -15,7 +15,7 @@ const FAST_REPLACEMENT: &[&str] =
     &["broker.session.timeout.ms=2000", "broker.heartbeat.interval.ms=300", "broker.replacement.timeout.ms=2000"];
 
 /// Runs a command, asserts that it succeeds, and returns its JSON output.
-fn run(nodes: &Nodes, args: &[&str]) -> Value {
+pub fn run(nodes: &Nodes, args: &[&str]) -> Value {
     let (succeeded, report) = chronik(nodes, args);
     assert!(succeeded, "{args:?}: {report}");
     report
@@ -23,7 +23,7 @@ fn run(nodes: &Nodes, args: &[&str]) -> Value {
 
 /// Waits until all replicas of the topic are in sync, none is being added and `accept` returns true. Returns the sorted
 /// replicas of each partition.
-fn replicas(nodes: &Nodes, topic: &str, accept: impl Fn(&[Vec<i64>]) -> bool) -> Vec<Vec<i64>> {
+pub fn replicas(nodes: &Nodes, topic: &str, accept: impl Fn(&[Vec<i64>]) -> bool) -> Vec<Vec<i64>> {
     eventually(&format!("{topic} has the expected assignment"), || {
         let described = run(nodes, &["topic", "describe", topic]);
         let partitions = described[0]["partitions"].as_array().expect("output should list partitions");
@@ -89,7 +89,7 @@ fn offline_node_is_replaced_and_rebalanced_on_return() {
     let is_balanced =
         |assignment: &[Vec<i64>]| assignment.iter().filter(|replicas| is_on_node_4(replicas)).count() == 4;
     eventually("the balance plan moves replicas to the node", || {
-        let planned = run(&nodes, &["balance", "--dry-run"]);
+        let planned = chronik(&nodes, &["balance", "--dry-run"]).1;
         if planned.as_array().is_some_and(|rows| rows.len() >= 4) { Ok(()) } else { Err(planned.to_string()) }
     });
     assert_eq!(replicas(&nodes, "t", |_| true), assignment, "a dry run must not move replicas");
@@ -99,7 +99,7 @@ fn offline_node_is_replaced_and_rebalanced_on_return() {
 }
 
 /// Creates a topic on node 1 that takes several fetches to replicate. Each config key in `throttled` is set to `*`.
-fn create_large_topic(nodes: &Nodes, name: &str, throttled: &[&str]) {
+pub fn create_large_topic(nodes: &Nodes, name: &str, throttled: &[&str]) {
     let mut topic = NewTopic::new(name, -1).assigned(0, &[1]).replicas(-1);
     for key in throttled {
         topic = topic.config(key, Some("*"));
