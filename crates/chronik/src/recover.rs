@@ -96,7 +96,9 @@ fn format_leaderless(leaderless: &[LeaderlessPartition]) -> String {
 
 /// Describes how to get from a recovered quorum back to full replication. `{node}` stands for the recovered node's ID.
 fn next_steps(removed_members: &[RemovedMember]) -> String {
-    let mut lost: Vec<_> = removed_members.iter().filter(|member| !member.is_running).map(|m| m.node_id).collect();
+    // A running observer can look unreachable, for example if it has no controller listener.
+    let lost = removed_members.iter().filter(|member| member.is_voter && !member.is_running);
+    let mut lost: Vec<_> = lost.map(|member| member.node_id).collect();
     lost.sort_unstable();
     let lost = lost.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
     let lost = if lost.is_empty() { "NODE..." } else { &lost };
@@ -106,7 +108,8 @@ fn next_steps(removed_members: &[RemovedMember]) -> String {
          \x20 1. Stop all other nodes, and start node {{node}}. Wait until `chronik node list` shows them as fenced.\n\
          \x20 2. If a node still has its data, move __meta-0 out of its data directory, and start it with --join.\n\
          \x20 3. For each lost node, start a node with an empty data directory and --join.\n\
-         \x20    With the lost node's --node-id, it copies that node's replicas. If the new nodes have new IDs, run:\n\
+         \x20    With the lost node's --node-id, it copies that node's replicas. If the new nodes have new IDs, drain\n\
+         \x20    the lost nodes that were brokers, and remove all lost nodes:\n\
          \x20      chronik node drain {lost}\n\
          \x20      chronik node remove {lost}\n\
          \x20 4. Run `chronik cluster status` until it exits with 0 and lists three voters. It prints the\n\

@@ -66,7 +66,7 @@ impl Drain {
     pub async fn run(&self, client: &mut Client, output: Output) -> Result<(), CliError> {
         let mut nodes = client.nodes().await?;
         if let Some(id) = self.ids.iter().find(|id| nodes.iter().all(|node| node.id != **id)) {
-            return Err(CliError::Failed(format!("node {id} is not registered in the cluster")));
+            return Err(CliError::Failed(format!("node {id} is not a registered broker, so it has nothing to drain")));
         }
         nodes.retain(|node| self.ids.contains(&node.id));
         let change = [match self.undo {
