@@ -1,5 +1,6 @@
 //! Errors that prevent a broker from starting.
 
+use chronik_metadata::feature_level::{FeatureLevelError, LATEST_LEVEL};
 use chronik_protocol::types::Offset;
 use chronik_quorum::OpenError;
 use chronik_storage::checkpoint::CheckpointError;
@@ -51,6 +52,15 @@ pub enum StartError {
         /// value lets the node start without the missing metadata.
         log_end_offset: Offset,
     },
+    /// The local metadata has a higher feature level than this node accepts.
+    #[error(transparent)]
+    FeatureLevel(FeatureLevelError),
+    /// `metadata.feature.level.max` is higher than any level of this version, so it would not hold the level.
+    #[error(
+        "metadata.feature.level.max is {0}, but the highest feature level of this version of Chronik is \
+         {LATEST_LEVEL}; set it to the level that `chronik cluster features` shows, or remove it"
+    )]
+    UnknownFeatureLevel(u32),
     /// A checkpoint file cannot be read.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),

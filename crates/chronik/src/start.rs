@@ -128,6 +128,8 @@ pub fn to_failure(e: StartError) -> Failure {
         }
         // These errors mean that a setting refers to something missing or unsuitable.
         StartError::InitialTopic { .. }
+        | StartError::FeatureLevel(_)
+        | StartError::UnknownFeatureLevel(_)
         | StartError::InitialUser { .. }
         | StartError::Address { .. }
         | StartError::Tls { .. }

@@ -205,8 +205,8 @@ pub struct BrokerConfig {
     pub groups: GroupsConfig,
     /// Topics to create at startup if they do not exist (`KAFKA_CREATE_TOPICS`).
     pub initial_topics: Vec<InitialTopic>,
-    /// The highest feature level that the node claims to support, if a test runs it as an earlier version. It is not a
-    /// setting.
+    /// `metadata.feature.level.max`: the highest feature level that the node claims to support. `None` selects the
+    /// highest level of this version.
     pub supported_feature_level: Option<u32>,
     /// The memory limit in bytes of the process's control group, if it has one. It is not a setting.
     pub memory_limit_bytes: Option<u64>,
@@ -368,7 +368,9 @@ impl BrokerConfig {
             max_transactional_ids_per_principal: get_u64(settings, "transactional.id.max.count.per.principal"),
             groups: GroupsConfig::resolve(settings)?,
             initial_topics: Vec::new(),
-            supported_feature_level: None,
+            supported_feature_level: settings
+                .setting("metadata.feature.level.max")
+                .map(|_| get_u32(settings, "metadata.feature.level.max")),
             memory_limit_bytes: None,
             cluster_id: None,
         })

@@ -59,10 +59,10 @@ pub const fn base_level() -> u32 {
 /// The reason why the cluster's feature level does not allow a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FeatureLevelError {
-    /// The node that wants to join or register runs a version that is too old.
+    /// The node that wants to join or register runs a version that is too old, or is held at a lower level.
     #[error(
-        "the cluster has feature level {level}, but this node's version of Chronik supports only levels up to \
-         {supported}; upgrade this node"
+        "the cluster has feature level {level}, but this node supports only levels up to {supported}; remove \
+         metadata.feature.level.max if it is set, or else upgrade this node"
     )]
     NodeTooOld {
         /// The cluster's feature level.

@@ -13,7 +13,7 @@ use chronik_coordinator::transaction::TransactionSettings;
 use chronik_env::Env;
 use chronik_metadata::Image;
 use chronik_metadata::controller::ControllerConfig;
-use chronik_metadata::feature_level::LATEST_LEVEL;
+use chronik_metadata::feature_level::{FeatureLevelError, LATEST_LEVEL};
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::Activate;
 use chronik_protocol::Uuid;
@@ -123,6 +123,10 @@ impl Opener<'_> {
             }
             opened => opened?,
         };
+        let (level, supported) = (opened.image().feature_level(), node.supported_level);
+        if level > supported {
+            return Err(StartError::FeatureLevel(FeatureLevelError::NodeTooOld { level, supported }));
+        }
         let lacks_vote = can_rejoin && dir.member_addresses().len() > 1 && !opened.has_quorum_state();
         if lacks_vote && self.discard(node, "the quorum-state file of the metadata log is missing", None).await? {
             return Ok(None);
@@ -239,6 +243,9 @@ pub(super) async fn open(
     incarnation_id: Uuid,
 ) -> Result<StartedMetadata, StartError> {
     let supported_level = config.supported_feature_level.unwrap_or(LATEST_LEVEL);
+    if supported_level > LATEST_LEVEL {
+        return Err(StartError::UnknownFeatureLevel(supported_level));
+    }
     let seeds = seed_addresses(env, config);
     // The metadata log was durable below this offset when the broker last wrote its checkpoint files.
     let recovery_point = checkpoints.get(META, PartitionId(0)).recovery_point;

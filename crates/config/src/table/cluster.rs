@@ -101,6 +101,11 @@ pub(super) const KEYS: &[Key] = &[
     broker("leader.replication.throttled.rate", Long, Some("9223372036854775807"), AtLeast(0), Medium, ClusterWide,
         "Maximum rate, in bytes per second, at which this broker sends data to out-of-sync followers from the \
          replicas listed in the topic setting `leader.replication.throttled.replicas`.").is(Supported),
+    broker("metadata.feature.level.max", Int, None, AtLeast(1), Medium, ReadOnly,
+        "Highest feature level that this node accepts. Set it to the cluster's current level during an upgrade, so \
+         that the controller does not raise the level and the upgrade can be rolled back. The node refuses to start \
+         if the value is below the cluster's level, or above the highest level of its own version. If it is not set, \
+         the node accepts every level that its version supports.").is(Extension),
     broker("metadata.log.accept.end.offset", Long, Some("-1"), AtLeast(-1), Low, ReadOnly,
         "Lets the broker start even though its metadata log has lost records that had been flushed. Set it to the \
          offset at which the log now ends. The lost metadata changes are discarded. If a topic is missing from the \

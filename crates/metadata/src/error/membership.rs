@@ -25,8 +25,8 @@ pub enum ActivateError {
     },
     /// The metadata was written by a newer version of Chronik.
     #[error(
-        "the metadata log has feature level {found}, but this version of Chronik supports only levels up to \
-         {supported}; upgrade this node"
+        "the metadata log has feature level {found}, but this node supports only levels up to {supported}; remove \
+         metadata.feature.level.max if it is set, or else upgrade this node"
     )]
     NewerFeatureLevel {
         /// The feature level of the metadata.

@@ -1,7 +1,8 @@
 //! Handler for ApiVersions (18), which reports the supported API versions and features. Clients may send it before they
 //! authenticate.
 
-use chronik_metadata::features::{FEATURES, KafkaFeature};
+use chronik_metadata::feature_level::{LATEST_LEVEL, base_level};
+use chronik_metadata::features::FEATURES;
 use chronik_protocol::StrBytes;
 use chronik_protocol::api;
 use chronik_protocol::error::ErrorCode;
@@ -17,6 +18,8 @@ pub(crate) const KEY: i16 = ApiVersionsRequest::KEY;
 const FIRST_WITH_FEATURES: i16 = 3;
 /// The first version in which a supported feature may have a minimum version of 0.
 const FIRST_WITH_VERSION_0: i16 = 4;
+/// The name under which Chronik's own feature level is listed next to Kafka's features (decision 0061).
+const FEATURE_LEVEL_NAME: &str = "chronik.feature.level";
 
 define_api! {
     ApiVersionsRequest => handle;
@@ -43,23 +46,29 @@ fn handle(cx: &Context<'_>, request: ApiVersionsRequest) -> ApiVersionsResponse 
 /// Adds the supported features and their finalized levels (KIP-584). A disabled feature has no finalized level.
 fn with_features(response: ApiVersionsResponse, cx: &Context<'_>) -> ApiVersionsResponse {
     let image = cx.broker.controller.image();
-    // Features with a minimum version of 0 are omitted for older clients, which treat that value as an error.
-    let is_reported = |feature: &&KafkaFeature| cx.version() >= FIRST_WITH_VERSION_0 || *feature.supported.start() > 0;
-    let supported = |feature: &KafkaFeature| {
-        SupportedFeatureKey::default()
-            .with_name(StrBytes::from_static_str(feature.name))
-            .with_min_version(*feature.supported.start())
-            .with_max_version(*feature.supported.end())
-    };
-    let finalized = |feature: &KafkaFeature| {
-        let level = image.finalized_level(feature.name).try_into().unwrap_or(i16::MAX);
-        let key = FinalizedFeatureKey::default().with_name(StrBytes::from_static_str(feature.name));
-        (level > 0).then(|| key.with_min_version_level(level).with_max_version_level(level))
-    };
+    let to_i16 = |level: u32| i16::try_from(level).unwrap_or(i16::MAX);
+    let max_level = cx.broker.settings.config().supported_feature_level.unwrap_or(LATEST_LEVEL);
+    let own = (FEATURE_LEVEL_NAME, to_i16(base_level())..=to_i16(max_level), to_i16(image.feature_level()));
+    let kafka = FEATURES.iter().map(|feature| {
+        (feature.name, feature.supported.clone(), image.finalized_level(feature.name).try_into().unwrap_or(i16::MAX))
+    });
+    let (mut supported, mut finalized) = (Vec::new(), Vec::new());
+    for (name, range, level) in kafka.chain([own]) {
+        let name = StrBytes::from_static_str(name);
+        // Features with a minimum version of 0 are omitted for older clients, which treat that value as an error.
+        if cx.version() >= FIRST_WITH_VERSION_0 || *range.start() > 0 {
+            let key = SupportedFeatureKey::default().with_name(name.clone());
+            supported.push(key.with_min_version(*range.start()).with_max_version(*range.end()));
+        }
+        if level > 0 {
+            let key = FinalizedFeatureKey::default().with_name(name);
+            finalized.push(key.with_min_version_level(level).with_max_version_level(level));
+        }
+    }
     response
-        .with_supported_features(FEATURES.iter().filter(is_reported).map(supported).collect())
+        .with_supported_features(supported)
         .with_finalized_features_epoch(image.offset().0)
-        .with_finalized_features(FEATURES.iter().filter_map(finalized).collect())
+        .with_finalized_features(finalized)
 }
 
 /// Returns the response to a request whose version is too new. It lists the supported ApiVersions range so that the

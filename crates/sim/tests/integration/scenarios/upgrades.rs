@@ -89,7 +89,8 @@ fn member_that_is_downgraded_after_the_upgrade_is_refused() {
     let result = run(OLD_LEVEL, &[], async |brokers| {
         stop(&brokers, 2).await;
         let error = start(&brokers, 2, true).await.expect_err("the broker should be refused");
-        assert!(error.contains(&format!("only levels up to {OLD_LEVEL}; upgrade this node")), "{error}");
+        assert!(error.contains(&format!("only levels up to {OLD_LEVEL};")), "{error}");
+        assert!(error.ends_with("upgrade this node"), "{error}");
         brokers.with_cluster(|cluster| cluster.crash(2, CrashMode::Process)).await;
         start(&brokers, 2, false).await.expect("the broker should start");
     });
