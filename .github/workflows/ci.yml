@@ -45,6 +45,7 @@ jobs:
       # The container runs as root, but the runner's user owns the checkout.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: apt-get update && apt-get install --yes python3-venv
+      - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run
       - if: failure()
         uses: ./.github/actions/upload-logs

@@ -12,7 +12,8 @@ import pytest
 
 from system.harness.cluster import Cluster
 from system.harness.disks import unmount_below
-from system.harness.process import Unsupported, clear_broker_environment
+from system.harness.process import TESTS, Unsupported, clear_broker_environment
+from system.harness.terminal import Terminal
 
 pytest.register_assert_rewrite(*(f"system.{name}" for name in ("apps", "bank", "chaos", "kill", "records", "security")))
 
@@ -72,6 +73,17 @@ def work_directory(request: pytest.FixtureRequest, target_dir: Path) -> Iterator
 
 work = pytest.fixture(work_directory, name="work")
 module_work = pytest.fixture(work_directory, name="module_work", scope="module")
+
+
+@pytest.fixture
+def terminal(binary: Path, work: Path) -> Iterator[Terminal]:
+    """A shell with `chronik` in its PATH. Its directory is empty except for a link to the repository's `deploy`."""
+    (work / "path").mkdir()
+    (work / "path/chronik").symlink_to(binary)
+    with contextlib.ExitStack() as cleanup:
+        terminal = Terminal(work / "workstation", work / "path", cleanup)
+        (terminal.home / "deploy").symlink_to(TESTS.parent / "deploy")
+        yield terminal
 
 
 @pytest.fixture

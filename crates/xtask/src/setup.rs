@@ -20,6 +20,10 @@ const PACKAGES: &[(&str, Option<&str>)] = &[
     ("npm", Some("npm")),
     ("prometheus", None),
     ("burrow", Some("Burrow")),
+    // The commands of the guides.
+    ("curl", Some("curl")),
+    ("jq", Some("jq")),
+    ("openssl", Some("openssl")),
     // Network partitions and power loss.
     ("iproute2", Some("ip")),
     ("e2fsprogs", None),

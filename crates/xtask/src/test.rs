@@ -35,6 +35,7 @@ const EXTRA_STEPS: &[Step] = &[
     Step::new("chaos", &|| suite("chaos", &[])).after("build"),
     Step::new("bank", &|| suite("bank", &[])).after("build"),
     Step::new("kill", &|| suite("kill", &[])).after("build"),
+    Step::new("deploy", &|| suite("deploy", IN_PARALLEL)).after("build"),
     Step::new("packages", &packages).after("build"),
 ];
 

@@ -1,0 +1,18 @@
+{{- if .Values.networkPolicy.enabled }}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "chronik.name" . }}
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "chronik.labels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "chronik.selector" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 9092}, {port: 9094}, {port: 9644}]
+    - ports: [{port: 9093}]
+      from:
+        - podSelector:
+            matchLabels: {{- include "chronik.selector" . | nindent 14 }}
+{{- end }}
