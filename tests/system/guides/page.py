@@ -18,8 +18,18 @@ BLOCK = re.compile(
 DATA_LANGUAGES = {"text", "properties", "ini", "json", "yaml", "toml", "promql", "java", "go", "rust", "mermaid"}
 """The languages of blocks that are not commands. Any other unknown language is an error, so no command is missed."""
 PROMPT = re.compile(r"^\$ ((?:.*\\\n)*.*)\n", re.MULTILINE)
-VARIABLE_VALUES = re.compile(r"(?<![\w-])[\w-]{22}(?![\w-])|[0-9a-f]{16}|\d+(?:[.,]\d+)*|\b(?:true|false)\b")
-"""What differs from run to run: cluster and topic IDs, hashes, numbers, and which node is the controller."""
+VARIABLE_VALUES = re.compile(
+    r"""
+    (?<![\w-])[\w-]{22}(?![\w-])  # a cluster or topic ID
+    | [0-9a-f]{16}                # a hash
+    | \d+(?:[.,]\d+)*             # a number, a list of node IDs or an IP address
+    | (?<!\S)-(?!\S)              # an empty cell
+    | (?<!\S)/\S+                 # an absolute path
+    | \b(?:true|false)\b          # which node is the controller
+    """,
+    re.VERBOSE,
+)
+"""The parts of a command's output that differ from run to run."""
 
 
 @dataclass(frozen=True)

@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from system.guides.runner import Guide, Terminal
+from system.guides.runner import Guide
+from system.harness.terminal import Terminal
 
 pytestmark = pytest.mark.quick
 

@@ -48,8 +48,11 @@ class Machine:
 
 
 @contextlib.contextmanager
-def boot(work: Path, files: Path) -> Iterator[Machine]:
-    """Yields a container with a network of its own. Scripts start in a read-only mount of the directory `files`."""
+def boot(work: Path, files: Path, network: int | None = None) -> Iterator[Machine]:
+    """Yields a container. Scripts start in a read-only mount of the directory `files`, and can write to `work`.
+
+    `network` is the file descriptor of the container's network namespace. By default, it has a network of its own.
+    """
     if os.geteuid() != 0:
         unavailable("booting systemd in a container needs root")
     for tool in ("runc", "systemctl", "unshare"):
@@ -61,7 +64,7 @@ def boot(work: Path, files: Path) -> Iterator[Machine]:
         run(*unshare, MOUNT_ROOT, cwd=work)
     except OSError as error:
         unavailable(f"cannot mount an overlay of the root file system: {error}")
-    write_config(work, files)
+    write_config(work, files, network)
 
     machine, log = Machine(work), work / "runc.log"
     command = [*unshare, f'{MOUNT_ROOT}{CLEAN_ROOT}exec "$@"', "sh", *machine.runc, "run", machine.name]
@@ -81,7 +84,7 @@ def boot(work: Path, files: Path) -> Iterator[Machine]:
         runc.wait(TIMEOUT_S)
 
 
-def write_config(work: Path, files: Path) -> None:
+def write_config(work: Path, files: Path, network: int | None) -> None:
     """Changes runc's default configuration, which keeps /sys and /proc/sys read-only, so that systemd can run."""
     run("runc", "spec", cwd=work)
     config = json.loads((work / "config.json").read_text())
@@ -97,9 +100,13 @@ def write_config(work: Path, files: Path) -> None:
     }
     if {"type": "cgroup"} not in config["linux"]["namespaces"]:
         config["linux"]["namespaces"].append({"type": "cgroup"})
+    for namespace in config["linux"]["namespaces"]:
+        if namespace["type"] == "network" and network is not None:
+            namespace["path"] = f"/proc/{os.getpid()}/fd/{network}"
     for mount in config["mounts"]:
         if mount["type"] == "cgroup":
             mount["options"].remove("ro")
     config["mounts"] += [{"destination": path, "type": "tmpfs", "source": "none"} for path in ("/run", "/tmp")]
     config["mounts"].append({"destination": "/mnt", "type": "bind", "source": f"{files}", "options": ["bind", "ro"]})
+    config["mounts"].append({"destination": f"{work}", "type": "bind", "source": f"{work}", "options": ["bind"]})
     (work / "config.json").write_text(json.dumps(config))

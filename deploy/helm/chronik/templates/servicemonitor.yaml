@@ -38,7 +38,11 @@ spec:
         # A pod keeps its name across restarts, but not its IP address.
         - {sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
         {{- if $monitor.strimziLabels }}
-        - {sourceLabels: [__meta_kubernetes_pod_name], targetLabel: kubernetes_pod_name}
+        - sourceLabels: [__meta_kubernetes_pod_name]
+          regex: .*-([0-9]+)
+          targetLabel: kubernetes_pod_name
+          replacement: {{ $name }}-kafka-$1
+        - {targetLabel: container, replacement: kafka}
         - {sourceLabels: [__meta_kubernetes_namespace], targetLabel: namespace}
         - {sourceLabels: [__meta_kubernetes_pod_node_name], targetLabel: node_name}
         - {targetLabel: strimzi_io_cluster, replacement: {{ $name }}}
