@@ -18,6 +18,7 @@ from system.harness.network import CLIENT_IP, Bridge, inside, ip
 from system.harness.process import Unsupported
 
 Address = tuple[str, int]
+BRIDGE_MAC = "02:00:00:00:00:fe"
 DNS_HEADER = struct.Struct("!2sHHHHH")
 DNS_RESPONSE, DNS_NAME_ERROR = 0x8580, 3
 DNS_TYPE_A = b"\0\1"
@@ -39,6 +40,8 @@ class ContainerNetwork:
             self.cleanup.enter_context(self.bridge)
         except Unsupported as reason:
             pytest.skip(f"{reason}")
+        # By default, a bridge has the lowest MAC address of its ports, so a new container could change it.
+        ip(f"link set bridge address {BRIDGE_MAC}")
         self.serve(socketserver.UDPServer((CLIENT_IP, 53), self.answer))
         return self
 
