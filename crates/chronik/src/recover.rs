@@ -44,7 +44,12 @@ pub fn run(args: &Recover, output: Output) -> Result<(), Failure> {
 fn members(removed_members: &[RemovedMember]) -> Report {
     let mut report = Report::new(&["node", "address", "voter", "reachable"]);
     for RemovedMember { node_id, address, is_voter, is_running } in removed_members {
-        report.add_row(vec![json!(node_id), json!(address), json!(is_voter), json!(is_running)]);
+        report.add_row(vec![
+            json!(node_id),
+            json!(address),
+            json!(is_voter),
+            json!(address.as_ref().map(|_| is_running)),
+        ]);
     }
     report
 }
@@ -118,8 +123,12 @@ fn next_steps(removed_members: &[RemovedMember]) -> String {
 }
 
 fn format_text(recovery: &RecoveryReport, is_recovered: bool) -> String {
-    let RecoveryReport { cluster_id, node_id, log_position, committed_end, removed_members, leaderless } = recovery;
-    let last = if is_recovered {
+    let RecoveryReport { cluster_id, node_id, log_position, committed_end, removed_members, leaderless, .. } = recovery;
+    let last = if is_recovered && recovery.is_broker_only {
+        next_steps(removed_members)
+            + "\nNode {node} needs a controller listener before step 1: add one to `listeners`, and name it in\n\
+               controller.listener.names. The other nodes join at that listener's address."
+    } else if is_recovered {
         next_steps(removed_members)
     } else {
         "Dry run: nothing was changed.\n\

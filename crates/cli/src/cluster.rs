@@ -59,12 +59,20 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
     let under_replicated = partitions().filter(|p| p.isr.len() < p.replicas.len()).count();
     let cluster_id = metadata.cluster_id.clone().unwrap_or_default();
     let (topics, count) = (stored_topics(&metadata).count(), partitions().count());
+    let quorum = match client.quorum().await {
+        Ok(quorum) => Ok(Some(quorum)),
+        // Older clusters do not support DescribeQuorum, which is not a health problem.
+        Err(ClientError::UnsupportedVersion { .. }) => Ok(None),
+        Err(e) => Err(e),
+    };
+    // With dedicated controllers, the controller ID in Metadata is an arbitrary broker.
+    let controller_id = quorum.iter().flatten().next().map_or(metadata.controller_id, |quorum| quorum.leader_id);
     let columns = &["broker", "host", "port", "rack", "controller", "leads", "replicas", "free_bytes", "total_bytes"];
     let mut brokers = Report::new(columns);
     for broker in &metadata.brokers {
         let leader_count = partitions().filter(|p| p.leader == broker.id).count();
         let replicas = partitions().filter(|p| p.replicas.contains(&broker.id)).count();
-        let controller = broker.id == metadata.controller_id;
+        let controller = broker.id == controller_id;
         let rack = broker.rack.as_ref().map_or(Value::Null, |rack| json!(rack));
         let address = &broker.address;
         // The disk columns stay empty if the broker is unreachable from this host or does not report its disk space.
@@ -97,12 +105,6 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
         brokers.add_row(cells);
         brokers.mark_unhealthy("this broker is fenced: it is offline or cannot serve clients");
     }
-    let quorum = match client.quorum().await {
-        Ok(quorum) => Ok(Some(quorum)),
-        // Older clusters do not support DescribeQuorum, which is not a health problem.
-        Err(ClientError::UnsupportedVersion { .. }) => Ok(None),
-        Err(e) => Err(e),
-    };
     let members = quorum.as_ref().ok().and_then(Option::as_ref).map(quorum_report);
     let failures = brokers.failure_count() + members.as_ref().map_or(0, Report::failure_count);
     // Without a controller, the metadata can be outdated, and none of the steps would work.
@@ -116,7 +118,7 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
                 })
             };
             print_json(&json!({
-                "cluster_id": cluster_id, "controller": metadata.controller_id, "brokers": brokers.json(),
+                "cluster_id": cluster_id, "controller": controller_id, "brokers": brokers.json(),
                 "topics": topics, "partitions": count, "leaderless_partitions": leaderless,
                 "under_replicated_partitions": under_replicated, "quorum": quorum.as_ref().ok().map(|described| described.as_ref().map(quorum_json)),
                 "repair_steps": steps,

@@ -1,6 +1,7 @@
 """Tests clusters with dedicated controllers, and the log output of healthy clusters."""
 
 import json
+import shutil
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
@@ -10,7 +11,7 @@ import pytest
 from system.clients.kafka_tools import TOOLS, Tools, expect_output
 from system.harness.cluster import Cluster, Node
 from system.harness.network import HOST
-from system.harness.process import wait_until
+from system.harness.process import run, wait_until
 from system.harness.programs import Programs
 
 CONTROLLERS = 3
@@ -102,13 +103,40 @@ def test_isolated_layout_survives_a_rolling_restart(binary: Path, work: Path, se
         listed = json.loads(cluster.cli("node", "list", "--output", "json"))
         expected = [("voter", "up", False)] * CONTROLLERS + [("observer", "up", True)] * 3
         assert [(node["role"], node["state"], node["replicas"] > 0) for node in listed] == expected
-        cluster.cli("cluster", "status")
+        assert json.loads(cluster.cli("cluster", "status", "--output", "json"))["controller"] <= CONTROLLERS
 
+        cluster[4].cli("node", "drain", 4, "--keep-replicas")
         cluster[1].stop()
         command = [f"{word}" for word in cluster.cli_command("node", "safe-to-stop", 2)]
         refused = subprocess.run(command, capture_output=True, text=True, check=False)
         assert refused.returncode == 1 and "majority" in refused.stdout + refused.stderr, refused
     assert warnings(cluster.nodes) == []
+
+
+@pytest.mark.quick
+def test_broker_restores_the_metadata_after_all_controllers_are_lost(binary: Path, work: Path) -> None:
+    with IsolatedCluster(binary, work, CONTROLLERS + 1) as cluster:
+        controllers, broker = cluster.nodes[:CONTROLLERS], cluster.nodes[CONTROLLERS]
+        cluster.cli("produce", "t", stdin="kept\n")
+        for controller in controllers:
+            controller.kill()
+            shutil.rmtree(controller.data)
+        broker.stop()
+        assert "needs a controller listener" in run(binary, "cluster", "recover", "--data-dir", broker.data, "--yes")
+
+        address = cluster.new_address()
+        broker.settings["listeners"] = f"CLIENTS://{broker.bootstrap},CONTROLLER://{address}"
+        for node in cluster:
+            node.settings["controller.quorum.bootstrap.servers"] = address
+        broker.start()
+        cluster.start()
+
+        def voters() -> list[int]:
+            nodes = json.loads(cluster.cli("node", "list", "--output", "json"))
+            return [node["node"] for node in nodes if node["role"] == "voter"]
+
+        cluster.wait_until("the new controllers replace the broker as voters", lambda: voters() == [1, 2, 3])
+        assert cluster.cli("consume", "t", "--from", "earliest", "--count", 1) == "kept\n"
 
 
 def test_kafka_tools_accept_bootstrap_controllers(binary: Path, work: Path, programs: Programs) -> None:

@@ -69,6 +69,8 @@ pub struct RecoveryReport {
     /// The partitions that will have no leader because all of their ISR and ELR members are on nodes that do not
     /// respond.
     pub leaderless: Vec<LeaderlessPartition>,
+    /// Whether this node has run with `process.roles=broker`, so that it needs a controller listener to be a voter.
+    pub is_broker_only: bool,
 }
 
 /// A partition that has no ISR or ELR member on a surviving node.
@@ -89,8 +91,9 @@ pub struct LeaderlessPartition {
 pub struct RemovedMember {
     /// Node ID of the member.
     pub node_id: BrokerId,
-    /// Address of the member, as `host:port`.
-    pub address: String,
+    /// Address of the member, as `host:port`. `None` for a broker without a controller listener, which cannot be
+    /// contacted and is assumed to have survived.
+    pub address: Option<String>,
     /// Whether the member is a voter rather than an observer.
     pub is_voter: bool,
     /// Whether the member responded to this node's request. Forced quorum recovery is refused if a responding member
@@ -164,16 +167,18 @@ async fn build_report(
     }
     let to_removed_member = |member: &QuorumMember| RemovedMember {
         node_id: BrokerId(member.node_id),
-        address: address_of(member).to_string(),
+        address: (member.port != 0).then(|| address_of(member).to_string()),
         is_voter: member.role == QuorumMember::VOTER,
         is_running: is_running(BrokerId(member.node_id)),
     };
+    let has_no_listener = |node_id| other_members.iter().any(|member| member.node_id() == node_id && member.port == 0);
     let report = RecoveryReport {
         node_id: BrokerId(own_member.node_id),
         log_position: survivor.log_position(),
         committed_end: survivor.committed_end(),
         removed_members: other_members.iter().map(to_removed_member).collect(),
-        leaderless: leaderless_partitions(image, is_surviving),
+        leaderless: leaderless_partitions(image, |node_id| is_surviving(node_id) || has_no_listener(node_id)),
+        is_broker_only: own_member.is_broker_only,
         cluster_id,
     };
     Ok((report, own_member))

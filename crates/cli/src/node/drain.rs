@@ -50,6 +50,8 @@ pub struct Drain {
 /// What is left on the drained nodes at one moment.
 struct Remaining {
     metadata: Metadata,
+    /// The ID of the active controller.
+    controller: i32,
     /// The reassignments that remove a replica from one of the nodes.
     moving: Vec<Reassignment>,
 }
@@ -137,7 +139,10 @@ impl Drain {
         loop {
             let mut moving = client.reassignments().await?;
             moving.retain(|moving| !self.keep_replicas && moving.removing.iter().any(|id| self.ids.contains(id)));
-            let remaining = Remaining { metadata: controller_metadata(client).await?, moving };
+            let metadata = controller_metadata(client).await?;
+            // With dedicated controllers, the controller ID in Metadata is an arbitrary broker.
+            let controller = client.quorum().await.map_or(metadata.controller_id, |quorum| quorum.leader_id);
+            let remaining = Remaining { metadata, controller, moving };
             // A partition that gets a leader while the command waits can move too.
             let leaderless = self.leaderless(&remaining).count();
             if !self.keep_replicas && leaderless < planned_with_leaderless {
@@ -268,7 +273,7 @@ impl Drain {
 
 impl Remaining {
     fn is_controller(&self, id: i32) -> bool {
-        self.metadata.controller_id == id && self.metadata.brokers.len() > 1
+        self.controller == id && self.metadata.brokers.len() > 1
     }
 
     fn is_running(&self, id: i32) -> bool {

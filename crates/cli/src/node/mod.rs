@@ -73,10 +73,12 @@ async fn list(client: &mut Client, output: Output) -> Result<(), CliError> {
             Some(_) if is_drained(client, id).await => Some("drained"),
             Some(_) => Some("up"),
         };
+        let first_listener = || quorum.listeners.get(&id)?.first().map(|(_, address)| address);
+        let address = node.map(|node| &node.address).or_else(first_listener);
         report.add_row(vec![
             json!(id),
-            json!(node.map(|node| &node.address.host)),
-            json!(node.map(|node| node.address.port)),
+            json!(address.map(|address| &address.host)),
+            json!(address.map(|address| address.port)),
             json!(node.and_then(|node| node.rack.as_ref())),
             json!(member.map(|member| if member.is_voter { "voter" } else { "observer" })),
             json!(id == quorum.leader_id),
