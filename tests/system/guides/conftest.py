@@ -18,7 +18,6 @@ from system.harness.terminal import Terminal
 KAFKA_TOOLS = {
     "console-consumer": "consumer.ConsoleConsumer",
     "delegation-tokens": "DelegationTokenCommand",
-    "leader-election": "LeaderElectionCommand",
     "reassign-partitions": "reassign.ReassignPartitionsCommand",
 }
 

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 import pytest
 from confluent_kafka import Consumer, Producer
 
-from system.guides.runner import Terminal
 from system.harness.process import TIMEOUT_S, Program, wait_until
+from system.harness.terminal import Terminal
 
 pytestmark = pytest.mark.quick
 

@@ -3,7 +3,7 @@
 import re
 
 
-def test_guide(guide, kafka_tools, hosts):
+def test_guide(guide, hosts):
     def wait_until_healthy() -> None:
         guide.terminal.wait_for("chronik cluster status")
 
