@@ -22,6 +22,7 @@ VARIABLE_VALUES = re.compile(
     r"""
     (?<![\w-])[\w-]{22}(?![\w-])  # a cluster or topic ID
     | [0-9a-f]{16}                # a hash
+    | [\d.]+\ (?:[KMGT]i)?B\b     # a size
     | \d+(?:[.,]\d+)*             # a number, a list of node IDs or an IP address
     | (?<!\S)-(?!\S)              # an empty cell
     | (?<!\S)/\S+                 # an absolute path
