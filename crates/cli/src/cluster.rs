@@ -53,18 +53,20 @@ pub async fn run(common: &CommonArgs, command: Command) -> Result<(), CliError> 
 }
 
 async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
-    let metadata = client.metadata(None, false).await?;
-    let partitions = || stored_topics(&metadata).flat_map(|topic| &topic.partitions);
-    let leaderless = partitions().filter(|p| p.leader < 0).count();
-    let under_replicated = partitions().filter(|p| p.isr.len() < p.replicas.len()).count();
-    let cluster_id = metadata.cluster_id.clone().unwrap_or_default();
-    let (topics, count) = (stored_topics(&metadata).count(), partitions().count());
+    // The quorum is described first, because that moves the client away from an isolated broker.
+    client.metadata(Some(&[]), false).await?;
     let quorum = match client.quorum().await {
         Ok(quorum) => Ok(Some(quorum)),
         // Older clusters do not support DescribeQuorum, which is not a health problem.
         Err(ClientError::UnsupportedVersion { .. }) => Ok(None),
         Err(e) => Err(e),
     };
+    let metadata = client.metadata(None, false).await?;
+    let partitions = || stored_topics(&metadata).flat_map(|topic| &topic.partitions);
+    let leaderless = partitions().filter(|p| p.leader < 0).count();
+    let under_replicated = partitions().filter(|p| p.isr.len() < p.replicas.len()).count();
+    let cluster_id = metadata.cluster_id.clone().unwrap_or_default();
+    let (topics, count) = (stored_topics(&metadata).count(), partitions().count());
     // With dedicated controllers, the controller ID in Metadata is an arbitrary broker.
     let controller_id = quorum.iter().flatten().next().map_or(metadata.controller_id, |quorum| quorum.leader_id);
     let columns = &["broker", "host", "port", "rack", "controller", "leads", "replicas", "free_bytes", "total_bytes"];

@@ -1,6 +1,6 @@
 //! `chronik doctor`: connects to the bootstrap server and to each advertised address as a client would, and reports the
-//! step that fails. It also checks each broker's disk space, and reports offline replicas with the command that
-//! repairs them.
+//! step that fails. It also checks each broker's disk space, and reports a missing controller, or offline replicas with
+//! the command that repairs them.
 //!
 //! The most common problem is a broker that is reachable at its bootstrap address but advertises an address that
 //! clients cannot reach.
@@ -9,9 +9,11 @@ use std::net::SocketAddr;
 
 use chronik_client::{BrokerConnection, Client};
 use chronik_config::HostPort;
+use chronik_protocol::error::ErrorCode;
 use clap::Args as ClapArgs;
 use serde_json::{Value, json};
 
+use crate::cluster::no_controller;
 use crate::common::CommonArgs;
 use crate::disk_space::DiskUsage;
 use crate::error::CliError;
@@ -48,7 +50,10 @@ pub async fn run(args: Args) -> Result<(), CliError> {
             }
         }
     }
-    if let Ok(all_topics) = client.metadata(None, false).await {
+    // Describing the quorum also moves the client away from an isolated broker, whose metadata is outdated.
+    if let Some(error) = client.quorum().await.err().filter(|e| e.code() == Some(ErrorCode::NotLeaderOrFollower)) {
+        report.add_failure(vec![json!("controller")], &no_controller(&error));
+    } else if let Ok(all_topics) = client.metadata(None, false).await {
         for step in repair_steps(&mut client, &all_topics).await {
             report.add_failure(vec![json!("replication")], &step);
         }

@@ -84,14 +84,23 @@ impl Client {
     pub async fn any_broker(&mut self) -> Result<&mut BrokerConnection, ClientError> {
         if self.bootstrap_connection.as_mut().is_none_or(BrokerConnection::is_broken) {
             self.bootstrap_connection = None;
-            let discovered = self.brokers.values().filter(|address| !self.bootstrap.contains(address));
             let open = |address| BrokerConnection::open_with_sasl_check(&self.net, address, &self.options);
-            let opened = first_success(self.bootstrap.iter().chain(discovered).map(open).collect()).await;
+            let opened = first_success(self.known_addresses().map(open).collect()).await;
             let no_broker =
                 |errors: Vec<ClientError>| ClientError::NoBroker(errors.iter().map(ToString::to_string).collect());
             self.bootstrap_connection = Some(opened.map_err(no_broker)?);
         }
         self.bootstrap_connection.as_mut().ok_or(ClientError::NoBroker(Vec::new()))
+    }
+
+    /// Returns the bootstrap servers, followed by the other brokers from earlier responses.
+    pub(crate) fn known_addresses(&self) -> impl Iterator<Item = &HostPort> {
+        self.bootstrap.iter().chain(self.brokers.values().filter(|address| !self.bootstrap.contains(address)))
+    }
+
+    /// Uses `connection` for the requests that any broker can handle, and forgets the cached controller.
+    pub(crate) fn prefer(&mut self, connection: BrokerConnection) {
+        (self.bootstrap_connection, self.controller_id) = (Some(connection), -1);
     }
 
     /// Returns a connection to the broker with this ID at its advertised address, connecting if necessary.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use chronik_config::HostPort;
 use chronik_protocol::Uuid;
+use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use chronik_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use chronik_protocol::messages::describe_quorum_response::{Listener, ReplicaState};
@@ -11,7 +12,9 @@ use chronik_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeQuoru
 use chronik_protocol::replica_image::ReplicaImage;
 use chronik_protocol::request::Message;
 
+use crate::broker::BrokerConnection;
 use crate::client::Client;
+use crate::dial::first_success;
 use crate::error::{ApiError, ClientError, check_error};
 use crate::metadata::topic_name;
 
@@ -99,6 +102,39 @@ impl QuorumMember {
 }
 
 impl Quorum {
+    async fn describe(broker: &mut BrokerConnection) -> Result<Quorum, ClientError> {
+        let partitions = vec![PartitionData::default().with_partition_index(0)];
+        let topic = TopicData::default().with_topic_name(topic_name(CLUSTER_METADATA)).with_partitions(partitions);
+        let response = broker.call(&DescribeQuorumRequest::default().with_topics(vec![topic])).await?;
+        check_error(response.error_code, response.error_message.as_ref())?;
+        let partition = response.topics.into_iter().next().and_then(|topic| topic.partitions.into_iter().next());
+        let log = partition.ok_or(ClientError::IncompleteResponse("DescribeQuorum"))?;
+        check_error(log.error_code, log.error_message.as_ref())?;
+        let non_negative = |number: i64| Some(number).filter(|number| *number >= 0);
+        let member = |is_voter| {
+            move |replica: ReplicaState| QuorumMember {
+                node_id: replica.replica_id.0,
+                directory_id: replica.replica_directory_id,
+                is_voter,
+                log_end_offset: non_negative(replica.log_end_offset),
+                last_fetch_ms: non_negative(replica.last_fetch_timestamp),
+                last_caught_up_ms: non_negative(replica.last_caught_up_timestamp),
+                image: ReplicaImage::from_state(&replica),
+            }
+        };
+        let voters = log.current_voters.into_iter().map(member(true));
+        let listener = |l: &Listener| (l.name.to_string(), HostPort { host: l.host.to_string(), port: l.port });
+        let listeners =
+            response.nodes.iter().map(|node| (node.node_id.0, node.listeners.iter().map(listener).collect()));
+        Ok(Quorum {
+            leader_id: log.leader_id.0,
+            leader_epoch: log.leader_epoch,
+            high_watermark: log.high_watermark,
+            members: voters.chain(log.observers.into_iter().map(member(false))).collect(),
+            listeners: listeners.collect(),
+        })
+    }
+
     fn leader(&self) -> Option<&QuorumMember> {
         self.members.iter().find(|member| member.node_id == self.leader_id)
     }
@@ -158,42 +194,33 @@ impl Client {
 
     /// Describes the metadata quorum: its leader, voters and observers (KIP-595).
     ///
+    /// A broker that knows of no active controller may be isolated from the cluster. The other known brokers are then
+    /// asked, and the one that succeeds receives this client's later requests, because its metadata is current.
+    ///
     /// # Errors
     ///
     /// Fails if the DescribeQuorum request is unsupported, fails, or is rejected, for example because there is no
     /// active controller.
     pub async fn quorum(&mut self) -> Result<Quorum, ClientError> {
-        let partitions = vec![PartitionData::default().with_partition_index(0)];
-        let topic = TopicData::default().with_topic_name(topic_name(CLUSTER_METADATA)).with_partitions(partitions);
-        let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
-        let response = self.any_broker().await?.call(&request).await?;
-        check_error(response.error_code, response.error_message.as_ref())?;
-        let partition = response.topics.into_iter().next().and_then(|topic| topic.partitions.into_iter().next());
-        let log = partition.ok_or(ClientError::IncompleteResponse("DescribeQuorum"))?;
-        check_error(log.error_code, log.error_message.as_ref())?;
-        let non_negative = |number: i64| Some(number).filter(|number| *number >= 0);
-        let member = |is_voter| {
-            move |replica: ReplicaState| QuorumMember {
-                node_id: replica.replica_id.0,
-                directory_id: replica.replica_directory_id,
-                is_voter,
-                log_end_offset: non_negative(replica.log_end_offset),
-                last_fetch_ms: non_negative(replica.last_fetch_timestamp),
-                last_caught_up_ms: non_negative(replica.last_caught_up_timestamp),
-                image: ReplicaImage::from_state(&replica),
-            }
+        let first = self.any_broker().await?;
+        let (address, result) = (first.address().clone(), Quorum::describe(first).await);
+        let may_be_isolated = |error: &ClientError| match error {
+            ClientError::Api(_) => error.code() == Some(ErrorCode::NotLeaderOrFollower),
+            ClientError::UnsupportedVersion { .. } => false,
+            _ => true,
         };
-        let voters = log.current_voters.into_iter().map(member(true));
-        let listener = |l: &Listener| (l.name.to_string(), HostPort { host: l.host.to_string(), port: l.port });
-        let listeners =
-            response.nodes.iter().map(|node| (node.node_id.0, node.listeners.iter().map(listener).collect()));
-        Ok(Quorum {
-            leader_id: log.leader_id.0,
-            leader_epoch: log.leader_epoch,
-            high_watermark: log.high_watermark,
-            members: voters.chain(log.observers.into_iter().map(member(false))).collect(),
-            listeners: listeners.collect(),
-        })
+        if !result.as_ref().is_err_and(may_be_isolated) {
+            return result;
+        }
+        let (net, options) = (&*self.net, &self.options);
+        let ask = |other| async move {
+            let mut connection = BrokerConnection::open(net, other, options).await?;
+            Ok::<_, ClientError>((Quorum::describe(&mut connection).await?, connection))
+        };
+        let attempts = self.known_addresses().filter(|other| **other != address).map(ask).collect();
+        let Ok((quorum, connection)) = first_success(attempts).await else { return result };
+        self.prefer(connection);
+        Ok(quorum)
     }
 
     /// Permanently removes a broker's registration from the cluster.

@@ -23,8 +23,8 @@ pub enum CallError {
     Io(#[from] io::Error),
     /// The broker closed the connection instead of responding.
     #[error(
-        "the broker closed the connection; it may be stopping, isolated from the cluster or out of disk space, and \
-         its log has the reason"
+        "the broker closed the connection; it may be stopping, isolated from the cluster or fenced for a full or slow \
+         disk, and its log has the reason"
     )]
     Closed,
     /// The request cannot be encoded in the chosen API version.

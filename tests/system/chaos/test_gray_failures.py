@@ -1,6 +1,8 @@
 """Tests of clients on a cluster with a one-way network partition, DNS faults, few file descriptors or a large group."""
 
 import contextlib
+import json
+import subprocess
 import time
 
 import pytest
@@ -37,6 +39,29 @@ def test_cut_link_blocks_every_listener_between_two_nodes_but_no_client(start_cl
     assert all(node.request(wire.metadata_request([])).brokers for node in cluster)
     cluster.bridge.heal()
     assert reachable_from_node_1(TIMEOUT_S) == addresses
+
+
+def test_commands_do_not_believe_an_isolated_bootstrap_server(start_cluster):
+    cluster = start_cluster(nodes=3, namespaces=True)
+    cluster.create_topic("t")
+    isolated = cluster.controller()
+    for other in cluster.others(isolated):
+        cluster.bridge.cut(isolated.number, other.number)
+        cluster.bridge.cut(other.number, isolated.number)
+
+    def output(*arguments: str) -> str:
+        command = [f"{word}" for word in isolated.cli_command(*arguments, "--output", "json")]
+        return subprocess.run(command, capture_output=True, text=True, check=False).stdout
+
+    def fenced_nodes() -> list[int]:
+        return [node["node"] for node in json.loads(output("node", "list") or "[]") if node["state"] == "fenced"]
+
+    cluster.wait_until("node list shows the isolated node as fenced", lambda: fenced_nodes() == [isolated.number])
+    # The isolated node closes its connections every few seconds, which can fail a command.
+    status = json.loads(cluster.wait_until("cluster status responds", lambda: output("cluster", "status")))
+    assert status["controller"] != isolated.number and status["under_replicated_partitions"] == 1
+    cluster.wait_until("doctor reports the offline replica", lambda: "replication" in output("doctor"))
+    cluster.bridge.heal()
 
 
 @pytest.mark.parametrize("heals_late", [False, True], ids=["after fencing", "after isolation"])

@@ -54,7 +54,7 @@ pub async fn run(args: Args) -> Result<(), CliError> {
 }
 
 async fn list(client: &mut Client, output: Output) -> Result<(), CliError> {
-    let (nodes, quorum) = (client.nodes().await?, quorum(client).await?);
+    let (quorum, nodes) = (quorum(client).await?, client.nodes().await?);
     let metadata = client.metadata(None, false).await?;
     let columns =
         &["node", "host", "port", "rack", "role", "controller", "state", "log_end_offset", "lag", "leads", "replicas"];
@@ -94,6 +94,8 @@ async fn list(client: &mut Client, output: Output) -> Result<(), CliError> {
 
 /// Describes the metadata quorum, which only the active controller can do.
 async fn quorum(client: &mut Client) -> Result<Quorum, CliError> {
+    // This discovers the other brokers, in case the bootstrap server is isolated.
+    client.metadata(Some(&[]), false).await?;
     client.quorum().await.map_err(|error| match &error {
         ClientError::Api(e) if e.code == ErrorCode::NotLeaderOrFollower.code() => {
             CliError::Failed(no_controller(&error))

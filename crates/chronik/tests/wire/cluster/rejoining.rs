@@ -12,15 +12,14 @@ fn node_forms_a_majority_with_nodes_that_were_added_while_it_was_down() {
     nodes.stop(3);
     nodes.add();
     nodes.add();
+    eventually("the controller reports five voters", || {
+        let has_five =
+            |id| nodes.metrics(id).lines().any(|line| line.contains("number_of_voters") && line.ends_with(" 5"));
+        if [1, 2, 4, 5].into_iter().any(has_five) { Ok(()) } else { Err("a promotion is pending".to_owned()) }
+    });
+    // A node responds only after it has applied the new topic, and therefore the promotions.
     for id in [4, 5] {
-        eventually(&format!("node {id} knows of five voters"), || {
-            let metrics = nodes.metrics(id);
-            let voters = metrics
-                .lines()
-                .find(|line| !line.starts_with('#') && line.contains("number_of_voters"))
-                .unwrap_or_default();
-            if voters.ends_with(" 5") { Ok(()) } else { Err(voters.to_owned()) }
-        });
+        create(nodes.address(id), &NewTopic::new(&format!("through-{id}"), 1));
     }
     nodes.kill(1);
     nodes.kill(2);
