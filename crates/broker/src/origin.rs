@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicBool;
 
 use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::types::PartitionKey;
 use chronik_security::Principal;
 use parking_lot::Mutex;
 
@@ -37,6 +38,8 @@ pub(crate) struct Origin {
     pub(crate) has_pending_effects: Arc<AtomicBool>,
     /// The rejected batches that an idempotent producer on this connection has yet to send again.
     pub(crate) sequence_gaps: Arc<SequenceGaps>,
+    /// The partition of this connection's latest restored write that was audited as successful.
+    pub(crate) audited_restore: Arc<Mutex<Option<PartitionKey>>>,
     /// Whether the client has sent a request that has not started yet. The connection polls its running request after
     /// it sets this flag, so a handler can wait for the flag without a waker.
     pub(crate) has_queued_request: Arc<AtomicBool>,
@@ -58,6 +61,7 @@ impl Origin {
             connection_id,
             has_pending_effects: Arc::default(),
             sequence_gaps: Arc::default(),
+            audited_restore: Arc::default(),
             has_queued_request: Arc::default(),
         }
     }

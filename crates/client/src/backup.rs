@@ -1,6 +1,7 @@
 //! The requests that only backup and restore need. Some of them use Chronik's private tagged fields (decision 0058).
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use chronik_protocol::Uuid;
@@ -23,6 +24,8 @@ use crate::metadata::{str_bytes, topic_name};
 
 /// The first version of Fetch, and of Produce, that identifies topics by ID (KIP-516).
 const TOPIC_ID_VERSION: i16 = 13;
+/// The versions of Produce that have tagged fields and identify topics by name.
+const PROBE_VERSIONS: RangeInclusive<i16> = 9..=12;
 const FETCH_BYTES: i32 = 4 << 20;
 /// The time in milliseconds that a broker waits for its followers or the controller. It is below the request timeout.
 const BROKER_TIMEOUT_MS: i32 = 20_000;
@@ -101,11 +104,13 @@ impl Client {
     /// Appends [restored batches](chronik_protocol::restore) with `acks=all`. This is a Chronik extension for super
     /// users. Other brokers reject the request, because it has no ordinary records.
     ///
+    /// The broker may append only the first batches. Returns the offset after the last one that it has appended.
+    ///
     /// # Errors
     ///
     /// Returns OFFSET_OUT_OF_RANGE if the batches do not start at the log end offset. Also fails if the request fails
     /// or is rejected, in which case some of the batches may have been appended.
-    pub async fn append_restored(&mut self, to: PartitionLeader, batches: Bytes) -> Result<(), ClientError> {
+    pub async fn append_restored(&mut self, to: PartitionLeader, batches: Bytes) -> Result<i64, ClientError> {
         let data = PartitionProduceData::default().with_index(to.partition).with_restored_batches(batches);
         let topic = TopicProduceData::default().with_topic_id(to.topic_id).with_partition_data(vec![data]);
         let request =
@@ -114,7 +119,33 @@ impl Client {
         let response = broker.call_with(TOPIC_ID_VERSION..=TOPIC_ID_VERSION, |_| request).await?;
         let result = response.responses.into_iter().flat_map(|topic| topic.partition_responses).next();
         let result = result.ok_or(ClientError::IncompleteResponse("Produce"))?;
-        Ok(check_error(result.error_code, result.error_message.as_ref())?)
+        check_error(result.error_code, result.error_message.as_ref())?;
+        Ok(result.base_offset)
+    }
+
+    /// Returns whether a broker knows restored batches. The request names partition -1, so nothing is written, and
+    /// every other broker rejects it.
+    ///
+    /// # Errors
+    ///
+    /// Returns CLUSTER_AUTHORIZATION_FAILED if the client may not send restored batches. Also fails if the request
+    /// fails.
+    pub async fn supports_restore(&mut self, broker: i32) -> Result<bool, ClientError> {
+        let data = PartitionProduceData::default().with_index(-1).with_restored_batches(Bytes::from_static(&[0]));
+        let topic =
+            TopicProduceData::default().with_name(topic_name("chronik-restore-probe")).with_partition_data(vec![data]);
+        let request =
+            ProduceRequest::default().with_acks(1).with_timeout_ms(BROKER_TIMEOUT_MS).with_topic_data(vec![topic]);
+        let response = match self.broker(broker).await?.call_with(PROBE_VERSIONS, |_| request).await {
+            Err(ClientError::UnsupportedVersion { .. }) => return Ok(false),
+            response => response?,
+        };
+        let result = response.responses.into_iter().flat_map(|topic| topic.partition_responses).next();
+        let result = result.ok_or(ClientError::IncompleteResponse("Produce"))?;
+        match check_error(result.error_code, result.error_message.as_ref()) {
+            Err(e) if e.is(ErrorCode::ClusterAuthorizationFailed) => Err(e.into()),
+            checked => Ok(checked.is_ok()),
+        }
     }
 
     /// Returns all SCRAM credentials with their keys. This is a Chronik extension for super users.

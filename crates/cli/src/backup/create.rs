@@ -80,7 +80,7 @@ async fn write_generation(
     args: &BackupArgs,
     warnings: &mut Warnings,
 ) -> Result<Summary, CliError> {
-    let (started_ms, generation) = (now_ms(), previous.map_or(0, |previous| previous.generation).saturating_add(1));
+    let (started_ms, generation) = (now_ms(), directory.next_generation()?);
     let settings = match args.scope.includes_settings() {
         true => settings::read(session, warnings).await?,
         false => Settings::default(),
@@ -156,14 +156,8 @@ async fn topics_and_committed_offsets(
     if let Some(name) = args.scope.topic.iter().find(|name| !is_available(name)) {
         return Err(CliError::Failed(format!("topic {name} does not exist, is internal, or is hidden by the ACLs")));
     }
-    let mut groups = BTreeSet::new();
-    // One listing can miss a group that moves to another coordinator while the brokers are being asked.
-    for _ in 0..2 {
-        let listed = session.call("list the groups", async |client| client.list_groups().await).await?;
-        groups.extend(listed.into_iter().map(|listed| listed.group));
-    }
     let mut committed = OffsetsByTopic::new();
-    for group in groups {
+    for group in session.groups().await? {
         let action = format!("read the committed offsets of group {group}");
         for offset in session.call(&action, async |client| client.committed_offsets(&group, None).await).await? {
             committed.entry(offset.topic.clone()).or_default().push((group.clone(), offset));

@@ -2,15 +2,21 @@
 //!
 //! A generation exists once its manifest has been renamed into place, which happens after all of its record files are
 //! durable. A run changes no file of an earlier generation, so an interrupted run leaves those generations valid.
+//!
+//! A run creates its temporary manifest before its first record file. That file marks the generation as incomplete, and
+//! distinguishes it from a complete one whose manifest was lost.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::io::{self, BufReader, Read};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use chronik_env::fs::{DirLock, Disk, File, OpenMode, read_file, replace_file};
+use chronik_env::fs::{DirLock, Disk, File, OpenMode, read_file};
 use chronik_env::real::RealDisk;
+use rustix::fs::{Mode, chmod};
+use rustix::process::geteuid;
 
 use super::Warnings;
 use super::format::{Batch, Manifest, Partition, RecordFile, RecordFileReader};
@@ -20,6 +26,7 @@ use crate::progress::Progress;
 const LOCK_FILE: &str = "lock";
 const RECORDS_DIR: &str = "records";
 const MANIFEST_PREFIX: &str = "manifest-";
+const TEMPORARY_SUFFIX: &str = ".tmp";
 const MAX_MANIFEST_BYTES: u64 = 4 << 30;
 /// The size at which a record file is closed. Expired records are deleted in units of whole files.
 const MAX_FILE_BYTES: u64 = 256 << 20;
@@ -35,7 +42,8 @@ impl Directory {
         Directory { path: path.to_owned() }
     }
 
-    /// Creates the directory if it is missing, makes it private, and locks it against other backups.
+    /// Creates the directory if it is missing, makes it private, and locks it against other backups. Fails if
+    /// another user could redirect the writes and deletions of a backup to other files.
     pub fn lock(&self, warnings: &mut Warnings) -> Result<Box<dyn DirLock>, CliError> {
         let path = &self.path;
         if !RealDisk.exists(path).map_err(failed("read", path))? {
@@ -44,7 +52,7 @@ impl Directory {
         }
         let is_known = |name: &str| {
             [LOCK_FILE, RECORDS_DIR, "lost+found"].contains(&name)
-                || manifest_generation(name.trim_end_matches(".tmp")).is_some()
+                || manifest_generation(name.trim_end_matches(TEMPORARY_SUFFIX)).is_some()
         };
         let names = names(path)?;
         let is_backup = names.iter().any(|name| manifest_generation(name).is_some());
@@ -56,12 +64,25 @@ impl Directory {
                 path.display()
             )));
         }
+        self.secure()?;
         let lock = RealDisk.lock(path, LOCK_FILE).map_err(failed("lock", path))?;
         let lock = lock.ok_or_else(|| CliError::Failed(format!("another process has locked {}", path.display())))?;
-        if let Err(e) = RealDisk.make_private(path) {
+        // `Disk::make_private` would also change the targets of links in the directory.
+        if let Err(e) = chmod(path, Mode::RWXU) {
             warnings.push(format!("cannot make {} private, although its new files are: {e}", path.display()));
         }
         Ok(lock)
+    }
+
+    /// Stops other users from changing the directory tree, and then checks what they may have left in it.
+    fn secure(&self) -> Result<(), CliError> {
+        // The user may name the directory itself through a link.
+        secure_path(&RealDisk.canonicalize(&self.path).map_err(failed("read", &self.path))?)?;
+        // Other entries need no check: new files are created exclusively, and a deletion does not follow a link.
+        for name in names(&self.path)?.iter().filter(|name| [LOCK_FILE, RECORDS_DIR].contains(&name.as_str())) {
+            secure_path(&self.path.join(name))?;
+        }
+        self.record_generations()?.into_iter().try_for_each(|generation| secure_path(&self.generation_path(generation)))
     }
 
     /// Returns the numbers of the complete generations in ascending order.
@@ -106,18 +127,32 @@ impl Directory {
         Batches { directory: self, files, open: None, ahead: VecDeque::new(), position }
     }
 
-    /// Starts a generation that follows all complete ones.
-    pub fn start_generation(&self, generation: u32) -> Result<GenerationWriter<'_>, CliError> {
-        let path = self.generation_path(generation);
-        RealDisk.create_dir_all(&path).map_err(failed("create", &path))?;
-        Ok(GenerationWriter { directory: self, generation, file_count: 0, open: None, closed: Vec::new() })
+    /// Returns a number above those of all generations, including those that have lost their manifests.
+    pub fn next_generation(&self) -> Result<u32, CliError> {
+        let latest = self.generations()?.into_iter().chain(self.record_generations()?).max().unwrap_or(0);
+        latest.checked_add(1).ok_or_else(|| failed("add a generation to", &self.path)("no higher number exists"))
     }
 
-    /// Deletes the record files of a run that did not complete its generation.
+    /// Starts the generation that [`Directory::next_generation`] has returned.
+    pub fn start_generation(&self, generation: u32) -> Result<GenerationWriter<'_>, CliError> {
+        let path = self.temporary_path(generation);
+        let manifest = RealDisk.open(&path, OpenMode::CreateNew).map_err(failed("create", &path))?;
+        sync_dir(&self.path)?;
+        let path = self.generation_path(generation);
+        RealDisk.create_dir_all(&path).map_err(failed("create", &path))?;
+        Ok(GenerationWriter { directory: self, generation, manifest, file_count: 0, open: None, closed: Vec::new() })
+    }
+
+    /// Deletes the record files and the temporary manifests of the runs that did not complete their generations.
     pub fn remove_incomplete(&self) -> Result<(), CliError> {
-        let latest = self.generations()?.pop().unwrap_or(0);
-        for generation in self.record_generations()?.into_iter().filter(|generation| *generation > latest) {
-            self.remove_files(generation, &BTreeSet::new())?;
+        let (latest, with_records) = (self.generations()?.pop().unwrap_or(0), self.record_generations()?);
+        for generation in names(&self.path)?.iter().filter_map(|name| temporary_generation(name)) {
+            if generation > latest && with_records.contains(&generation) {
+                self.remove_files(generation, &BTreeSet::new())?;
+                sync_dir(&self.path.join(RECORDS_DIR))?;
+            }
+            let path = self.temporary_path(generation);
+            RealDisk.remove_file(&path).map_err(failed("delete", &path))?;
         }
         Ok(())
     }
@@ -169,6 +204,10 @@ impl Directory {
         self.path.join(format!("{MANIFEST_PREFIX}{generation:010}"))
     }
 
+    fn temporary_path(&self, generation: u32) -> PathBuf {
+        self.path.join(format!("{MANIFEST_PREFIX}{generation:010}{TEMPORARY_SUFFIX}"))
+    }
+
     fn generation_path(&self, generation: u32) -> PathBuf {
         self.path.join(RECORDS_DIR).join(format!("{generation:010}"))
     }
@@ -182,6 +221,8 @@ impl Directory {
 pub struct GenerationWriter<'a> {
     pub directory: &'a Directory,
     generation: u32,
+    /// The temporary manifest, which is empty until the commit.
+    manifest: Arc<dyn File>,
     file_count: u32,
     open: Option<OutputFile>,
     /// The current partition's files that are complete.
@@ -252,7 +293,10 @@ impl GenerationWriter<'_> {
         let text = manifest.encode().map_err(failed("write", &path))?;
         // A manifest that cannot be read must not become the latest generation.
         Manifest::decode(text.as_bytes()).map_err(failed("write", &path))?;
-        replace_file(&RealDisk, &path, text.as_bytes()).map_err(failed("write", &path))
+        let written = self.manifest.write_all_at(&[text.as_bytes()], 0).and_then(|()| self.manifest.sync_data());
+        let renamed = written.and_then(|()| RealDisk.rename(&directory.temporary_path(self.generation), &path));
+        renamed.map_err(failed("write", &path))?;
+        sync_dir(&directory.path)
     }
 }
 
@@ -318,6 +362,30 @@ impl Read for Sequential {
 
 fn manifest_generation(name: &str) -> Option<u32> {
     parse_generation(name.strip_prefix(MANIFEST_PREFIX)?)
+}
+
+fn temporary_generation(name: &str) -> Option<u32> {
+    manifest_generation(name.strip_suffix(TEMPORARY_SUFFIX)?)
+}
+
+/// Fails if `path` is a symbolic link or belongs to another user. Makes it private if other users can write to it.
+fn secure_path(path: &Path) -> Result<(), CliError> {
+    let read = || path.symlink_metadata().map_err(failed("read", path));
+    let is_shared = |mode: u32| mode & 0o022 != 0;
+    let metadata = read()?;
+    let problem = if metadata.is_symlink() {
+        "it is a symbolic link; remove it, or use a new directory"
+    } else if metadata.uid() != geteuid().as_raw() {
+        "it belongs to another user; run the backup as that user, or use a new directory"
+    } else if metadata.is_dir()
+        && is_shared(metadata.mode())
+        && (chmod(path, Mode::RWXU).is_err() || is_shared(read()?.mode()))
+    {
+        "other users can write to it, and its permissions cannot be changed"
+    } else {
+        return Ok(());
+    };
+    Err(failed("use", path)(problem))
 }
 
 fn parse_generation(text: &str) -> Option<u32> {

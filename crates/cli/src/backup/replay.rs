@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use chronik_client::{ClientError, FetchedBatch};
+use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::records::{self, Limits};
 use chronik_protocol::restore::{self, MAX_BATCHES, MAX_OFFSETS};
@@ -87,9 +88,10 @@ pub async fn write(
 ) -> Result<u64, CliError> {
     let failed = |e: ClientError| cannot(&format!("restore {partition}"), &e);
     let (mut records, mut deadline) = (0, Instant::now() + session.timeout);
+    let mut max_batches = MAX_BATCHES;
     batches.advance(position);
     while position < saved.end_offset {
-        let (request, end) = build_request(&mut batches, position..saved.end_offset)?;
+        let (request, end) = build_request(&mut batches, position..saved.end_offset, max_batches)?;
         let mut sent = Vec::new();
         while let Some(batch) = batches.get(sent.len())?.filter(|batch| batch.header.next_offset() <= end) {
             sent.push(batch);
@@ -99,14 +101,23 @@ pub async fn write(
             Err(e) => Err(e),
         };
         let reached = match appended {
-            Ok(()) => end,
+            Ok(reached) if position < reached && reached <= end => {
+                // The broker ignores the batches that would roll too many segments. Sending far more than it accepts
+                // would waste bandwidth. Each batch can follow a gap.
+                let accepted = sent.partition_point(|batch| batch.header.next_offset() <= reached);
+                max_batches = MAX_BATCHES.min(2 * if reached < end { accepted + 1 } else { max_batches });
+                reached
+            }
+            Ok(_) => return Err(failed(ClientError::IncompleteResponse("Produce"))),
             Err(e)
                 if (is_transient(&e) || e.code() == Some(ErrorCode::OffsetOutOfRange)) && Instant::now() < deadline =>
             {
                 session.back_off().await;
                 let reached = session.offset(partition, HIGH_WATERMARK).await.map_err(failed)?;
-                let reached = reached.clamp(position, saved.end_offset);
-                if compare(session, partition, &mut batches, position..reached, Match::Exact).await?.is_none() {
+                let reached = reached.max(position);
+                if reached > saved.end_offset
+                    || compare(session, partition, &mut batches, position..reached, Match::Exact).await?.is_none()
+                {
                     return Err(CliError::Failed(format!(
                         "cannot restore {partition}: another client has written to it; stop that client, delete the \
                          topic and restore again"
@@ -129,14 +140,17 @@ pub async fn write(
 }
 
 /// Encodes as many offsets from the start of `range` as fit in one request, and returns the offset after them.
-fn build_request(batches: &mut Batches<'_>, range: Range<i64>) -> Result<(Bytes, i64), CliError> {
+fn build_request(batches: &mut Batches<'_>, range: Range<i64>, max_batches: usize) -> Result<(Bytes, i64), CliError> {
     let limit = range.end.min(range.start + MAX_OFFSETS);
     let (mut request, mut next, mut index) = (Vec::new(), range.start, 0);
-    for _ in 0..MAX_BATCHES {
+    for _ in 0..max_batches {
         let upcoming = batches.get(index)?;
         let gap_end = upcoming.as_ref().map_or(limit, |batch| batch.header.base_offset.0.min(limit));
         if next < gap_end {
-            request.extend_from_slice(&restore::gap(Offset(next), (gap_end - next) as i32).to_bytes());
+            // A segment's age counts from the timestamp of its first batch, which can be this one.
+            let max_timestamp = upcoming.as_ref().map_or(-1, |batch| batch.header.max_timestamp);
+            let gap = BatchHeader { max_timestamp, ..restore::gap(Offset(next), (gap_end - next) as i32) };
+            request.extend_from_slice(&restore::detach(&gap, &[]).to_bytes());
             next = gap_end;
             continue;
         }

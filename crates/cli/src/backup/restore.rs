@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_client::{ClientError, CommittedOffset, ConfigChange, NewTopic, Resource, ResourceType, TopicInfo};
+use chronik_client::{Client, ClientError, CommittedOffset, ConfigChange, NewTopic, Resource, ResourceType, TopicInfo};
 use chronik_protocol::error::ErrorCode;
 use serde_json::json;
 
@@ -22,6 +22,7 @@ use crate::report::Report;
 use crate::timestamp::format_utc;
 
 /// The config that marks a staged topic. Its value is too high to delete anything, and is unlikely to be chosen.
+/// The brokers accept restored batches only for a topic that has it.
 const STAGED_MARKER: (&str, &str) = ("retention.bytes", "9223372036854775058");
 const STAGED_CONFIGS: [(&str, &str); 3] = [("cleanup.policy", "delete"), ("retention.ms", "-1"), STAGED_MARKER];
 /// The maximum number of partitions in one OffsetCommit request, whose metadata must fit in one metadata log entry.
@@ -42,6 +43,7 @@ pub async fn run(args: &RestoreArgs, warnings: &mut Warnings) -> Result<Summary,
     let directory = Directory::new(&args.dir);
     let manifest = select(&directory, args)?;
     let mut session = Session::open(&args.common, args.scope.timeout).await?;
+    check_brokers(&mut session).await?;
     let progress = Progress::bar("verifying", total_bytes(manifest.files()));
     manifest.files().try_for_each(|file| directory.verify(file, &progress))?;
     drop(progress);
@@ -50,6 +52,9 @@ pub async fn run(args: &RestoreArgs, warnings: &mut Warnings) -> Result<Summary,
         true => settings::existing_users(&mut session).await?,
         false => BTreeMap::new(),
     };
+    if args.scope.includes_settings() && !args.skip.contains(&Part::Acls) {
+        settings::check_authorizer(&mut session, &manifest.settings, warnings).await?;
+    }
     let targets = plan(&mut session, &directory, &manifest.topics, args).await?;
     let topics = || manifest.topics.iter().zip(&targets);
     let is_complete = |(_, target): &(&Topic, &Target)| matches!(target, Target::Complete);
@@ -79,9 +84,7 @@ pub async fn run(args: &RestoreArgs, warnings: &mut Warnings) -> Result<Summary,
     let mut counts = Counts::default();
     let mut conclusion = format!("Generation {generation} from {started} can be restored. Nothing was changed.");
     if !args.dry_run {
-        if !args.skip.contains(&Part::Offsets) {
-            counts.groups = restore_committed_offsets(&mut session, &pending, warnings).await?;
-        }
+        counts.groups = restore_committed_offsets(&mut session, &pending, &args.skip, warnings).await?;
         if args.scope.includes_settings() {
             let mut writer = settings::Writer { session: &mut session, counts: &mut counts, warnings };
             writer.write(&manifest.settings, &existing_users, &args.skip).await?;
@@ -109,6 +112,28 @@ fn select(directory: &Directory, args: &RestoreArgs) -> Result<Manifest, CliErro
         topic.configs.extend(args.config.iter().cloned());
     }
     Ok(manifest)
+}
+
+/// Fails unless every live broker would accept restored batches from this client.
+async fn check_brokers(session: &mut Session) -> Result<(), CliError> {
+    let probe = async |client: &mut Client| {
+        let mut unsupported = Vec::new();
+        for broker in client.metadata(Some(&[]), false).await?.brokers {
+            if !client.supports_restore(broker.id).await? {
+                unsupported.push(broker.id);
+            }
+        }
+        Ok(unsupported)
+    };
+    let unsupported = session.call("restore into this cluster", probe).await?;
+    if unsupported.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::Failed(format!(
+        "nothing was restored, because these brokers run Apache Kafka or a version of Chronik that cannot restore a \
+         backup: {}",
+        name_list(unsupported)
+    )))
 }
 
 /// Returns the state of each topic, or fails if any of them cannot be restored.
@@ -157,7 +182,8 @@ async fn inspect(
 ) -> Result<Target, CliError> {
     let failed = |e: ClientError| cannot(&format!("inspect topic {}", topic.name), &e);
     let is_staged = is_staged(session, info).await.map_err(failed)?;
-    if info.partitions.len() < topic.partitions.len() {
+    // A staged topic with more partitions or offsets than the backup can hold the records of a later generation.
+    if info.partitions.len() < topic.partitions.len() || (is_staged && info.partitions.len() > topic.partitions.len()) {
         return Ok(Target::Unrelated);
     }
     let starts = session.offsets(info, all_partitions(info), LOG_START).await.map_err(failed)?;
@@ -166,7 +192,7 @@ async fn inspect(
     for ((index, saved), (start, end)) in (0..).zip(&topic.partitions).zip(starts.into_iter().zip(ends)) {
         let mut batches = directory.batches(saved);
         let (range, mode) = match is_staged {
-            true if start <= saved.start_offset => (start..end.min(saved.end_offset), Match::Exact),
+            true if start <= saved.start_offset && end <= saved.end_offset => (start..end, Match::Exact),
             false if end >= saved.end_offset => (start.max(saved.start_offset)..saved.end_offset, Match::Subset),
             _ => return Ok(Target::Unrelated),
         };
@@ -265,34 +291,54 @@ async fn restore_records(
 }
 
 /// Commits the offsets that the groups do not have yet, and returns the number of groups that it has changed.
+///
+/// An existing offset beyond the restored log is always replaced, because its group would skip new records. If no
+/// offset is restored in its place, it is lowered to the end of the log.
 async fn restore_committed_offsets(
     session: &mut Session,
     topics: &[&Topic],
+    skip: &[Part],
     warnings: &mut Warnings,
 ) -> Result<usize, CliError> {
-    let mut groups = BTreeMap::<&str, Vec<CommittedOffset>>::new();
+    if topics.is_empty() {
+        return Ok(0);
+    }
+    let mut groups: BTreeMap<_, _> = session.groups().await?.into_iter().map(|id| (id, BTreeMap::new())).collect();
+    let mut ends = BTreeMap::new();
     for topic in topics {
         for (partition, saved) in (0..).zip(&topic.partitions) {
-            for (group, committed) in &saved.committed {
-                let (topic, offset, metadata) = (topic.name.clone(), committed.offset, committed.metadata.clone());
-                // The restored logs have new leader epochs.
-                let offset = CommittedOffset { topic, partition, offset, leader_epoch: -1, metadata };
-                groups.entry(group).or_default().push(offset);
+            let key = (topic.name.clone(), partition);
+            for (group, committed) in saved.committed.iter().filter(|_| !skip.contains(&Part::Offsets)) {
+                groups
+                    .entry(group.clone())
+                    .or_default()
+                    .insert(key.clone(), (committed.offset, committed.metadata.clone()));
             }
+            ends.insert(key, saved.end_offset);
         }
     }
-    let (mut changed, mut kept) = (0, BTreeSet::new());
+    let (mut changed, mut kept, mut replaced) = (0, BTreeSet::new(), BTreeSet::new());
     for (group, mut offsets) in groups {
+        let group = group.as_str();
         let action = format!("restore the committed offsets of group {group}, which must have no members");
-        let existing = session.call(&action, async |client| client.committed_offsets(group, None).await).await?;
-        let existing: BTreeMap<_, _> = existing.into_iter().map(|c| ((c.topic, c.partition), c.offset)).collect();
-        offsets.retain(|saved| match existing.get(&(saved.topic.clone(), saved.partition)) {
-            Some(offset) => {
-                kept.extend((*offset != saved.offset).then_some(group));
-                false
+        for existing in session.call(&action, async |client| client.committed_offsets(group, None).await).await? {
+            let key = (existing.topic, existing.partition);
+            if let Some(end) = ends.get(&key).filter(|end| existing.offset > **end) {
+                offsets.entry(key).or_insert((*end, existing.metadata));
+                replaced.insert(group.to_owned());
+            } else if offsets.remove(&key).is_some_and(|(offset, _)| offset != existing.offset) {
+                kept.insert(group.to_owned());
             }
-            None => true,
-        });
+        }
+        // The restored logs have new leader epochs.
+        let to_commit = |((topic, partition), (offset, metadata))| CommittedOffset {
+            topic,
+            partition,
+            offset,
+            leader_epoch: -1,
+            metadata,
+        };
+        let offsets: Vec<_> = offsets.into_iter().map(to_commit).collect();
         changed += usize::from(!offsets.is_empty());
         for chunk in offsets.chunks(MAX_COMMITTED_PARTITIONS) {
             session
@@ -304,6 +350,11 @@ async fn restore_committed_offsets(
         }
     }
     warn_about(warnings, "these groups keep the offsets that they have committed during the restore", kept);
+    warn_about(
+        warnings,
+        "committed offsets beyond the end of the restored log were replaced for these groups",
+        replaced,
+    );
     Ok(changed)
 }
 

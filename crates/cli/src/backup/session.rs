@@ -1,6 +1,6 @@
 //! The connection of a backup or restore to a cluster. It retries requests through leader changes and node failures.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -94,6 +94,17 @@ impl Session {
             Ok(Topology { topics, brokers: metadata.brokers.iter().map(|broker| broker.id).collect() })
         };
         self.call("list the topics", list).await
+    }
+
+    /// Returns the IDs of the groups that the client may describe.
+    pub async fn groups(&mut self) -> Result<BTreeSet<String>, CliError> {
+        let mut groups = BTreeSet::new();
+        // One listing can miss a group that moves to another coordinator while the brokers are being asked.
+        for _ in 0..2 {
+            let listed = self.call("list the groups", async |client| client.list_groups().await).await?;
+            groups.extend(listed.into_iter().map(|listed| listed.group));
+        }
+        Ok(groups)
     }
 
     /// Returns the leader of a partition, without retrying.

@@ -105,6 +105,18 @@ async fn existing_acls(session: &mut Session) -> Result<Option<BTreeSet<AclBindi
     }
 }
 
+/// Warns if a restore would drop the ACLs of `settings`, because the cluster has no authorizer.
+pub async fn check_authorizer(
+    session: &mut Session,
+    settings: &Settings,
+    warnings: &mut Warnings,
+) -> Result<(), CliError> {
+    if !settings.acls.is_empty() && existing_acls(session).await?.is_none() {
+        warnings.push("the ACLs are not restored, because the cluster has no authorizer".into());
+    }
+    Ok(())
+}
+
 /// Returns the users of the cluster. If the cluster has an authorizer, this fails unless the client is a super user.
 pub async fn existing_users(session: &mut Session) -> Result<Users, CliError> {
     let export = async |session: &mut Session| {
@@ -203,12 +215,8 @@ impl Writer<'_> {
 
     async fn write_acls(&mut self, acls: &[Acl]) -> Result<(), CliError> {
         let mut acls = acls.iter().map(decode_acl).collect::<Option<Vec<_>>>().ok_or_else(|| invalid("ACL"))?;
-        let Some(existing) = existing_acls(self.session).await? else {
-            let lost =
-                (!acls.is_empty()).then(|| "the ACLs are not restored, because the cluster has no authorizer".into());
-            self.warnings.extend(lost);
-            return Ok(());
-        };
+        // `check_authorizer` has reported the loss of the ACLs.
+        let Some(existing) = existing_acls(self.session).await? else { return Ok(()) };
         acls.retain(|acl| !existing.contains(acl));
         // The brokers check each request for a lockout of the nodes, so the ACLs on the cluster must arrive together.
         // Of the others, a DENY must not arrive after an ALLOW that it restricts.

@@ -92,7 +92,9 @@ define_api! {
 
 async fn handle(cx: &Context<'_>, request: ProduceRequest) -> ProduceReply {
     let acks = match request.acks {
-        _ if has_duplicate_partitions(&request) => Err(ErrorCode::InvalidRequest),
+        _ if has_duplicate_partitions(&request) || restore::has_several_partitions(&request) => {
+            Err(ErrorCode::InvalidRequest)
+        }
         0 => Ok(Acks::None),
         1 => Ok(Acks::Leader),
         -1 => Ok(Acks::All),
@@ -250,6 +252,9 @@ async fn append_partition(
     max_decompressed_bytes: usize,
 ) -> Result<PendingPartition, ProduceRejection> {
     let acks = params.acks.map_err(|error| reject(error, None))?;
+    if index == restore::PROBE_PARTITION && !restored.is_empty() {
+        return Ok(restore::probe_response());
+    }
     let topic = match found {
         // Only cluster nodes may write to the audit topic. If an authorizer is configured, that was checked before this
         // handler; without one, every write is rejected here.

@@ -1,7 +1,7 @@
 //! Tests of the backup directory: its format, its permissions, corruption and interrupted runs.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 
 use super::restore::produce_batch;
 use super::*;
@@ -131,4 +131,72 @@ fn topics_can_be_deleted_and_trimmed_during_a_backup() {
     assert!(["b", "c"].iter().all(|t| has_warning(&summary, &format!("topic {t} is not backed up"))), "{summary}");
     assert_eq!((record_files(&dir).len(), &summary["topics"][0]["new_records"]), (1, &1.into()));
     assert_restored(&source, &restore_into_new_broker(&dir), "a");
+}
+
+#[test]
+fn links_in_the_directory_cannot_redirect_a_backup() {
+    let source = Cli::start();
+    source.run_with_input(0, &["produce", "t"], "first\n");
+    let (dir, outside) = (backup_dir(&source), source.temp_dir.join("outside"));
+    let (path, victim) = (Path::new(&dir), outside.join("0000000009/victim"));
+    fs::create_dir_all(victim.parent().unwrap()).unwrap();
+    fs::write(&victim, "intact").unwrap();
+    fs::set_permissions(&victim, fs::Permissions::from_mode(0o644)).unwrap();
+    source.run(0, &["backup", &dir]);
+
+    for name in ["manifest-0000000002.tmp", "notes"] {
+        symlink(&victim, path.join(name)).unwrap();
+    }
+    source.run(0, &["backup", &dir]);
+    let (missing, moved) = (outside.join("missing"), source.temp_dir.join("moved"));
+    let links = [("lock", &*missing), ("records", &outside), ("records/0000000003", victim.parent().unwrap())];
+    for (name, target) in links {
+        let link = path.join(name);
+        let existed = fs::rename(&link, &moved).is_ok();
+        symlink(target, &link).unwrap();
+        let error = source.run(1, &["backup", &dir, "--keep", "1"]).err;
+        assert!(error.contains(&format!("{name}: it is a symbolic link")), "{error}");
+        fs::remove_file(&link).unwrap();
+        if existed {
+            fs::rename(&moved, &link).unwrap();
+        }
+    }
+    let mode = |path: &Path| fs::metadata(path).unwrap().mode() & 0o777;
+    assert_eq!(
+        (fs::read_to_string(&victim).unwrap().as_str(), mode(&victim), missing.exists()),
+        ("intact", 0o644, false)
+    );
+    fs::hard_link(&victim, path.join("manifest-0000000003.tmp")).unwrap();
+    source.run(0, &["backup", &dir]);
+    assert_eq!(fs::read_to_string(&victim).unwrap(), "intact");
+
+    let shared = [path.to_owned(), path.join("records"), path.join("records/0000000001")];
+    shared.iter().for_each(|dir| fs::set_permissions(dir, fs::Permissions::from_mode(0o777)).unwrap());
+    let alias = source.temp_dir.join("alias");
+    symlink(path, &alias).unwrap();
+    source.run(0, &["backup", alias.to_str().unwrap()]);
+    assert_eq!(shared.each_ref().map(|dir| mode(dir)), [0o700; 3]);
+    source.run_plain(0, &["backup", &dir, "--verify"]);
+
+    // Only root can change the owner of a directory.
+    if chown(path, Some(fs::metadata(path).unwrap().uid() + 1), None).is_ok() {
+        assert!(source.run(1, &["backup", &dir]).err.contains("it belongs to another user"));
+    }
+}
+
+#[test]
+fn records_of_a_generation_without_a_manifest_are_kept() {
+    let source = Cli::start();
+    let dir = backup_dir(&source);
+    for topic in ["a", "deleted"] {
+        source.run_with_input(0, &["produce", topic], "only copy\n");
+        source.run(0, &["backup", &dir]);
+    }
+    source.run(0, &["topic", "delete", "deleted"]);
+    let (manifest, moved) = (Path::new(&dir).join("manifest-0000000002"), source.temp_dir.join("moved"));
+    fs::rename(&manifest, &moved).unwrap();
+    assert_eq!(source.json(0, &["backup", &dir])["generation"], 3);
+    fs::rename(&moved, &manifest).unwrap();
+    source.run(0, &["restore", &dir, "--generation", "2", "--topic", "deleted"]);
+    assert_eq!(values(&source, "deleted"), ["0 only copy"]);
 }

@@ -4,6 +4,7 @@ mod directory;
 mod incremental;
 mod restore;
 mod security;
+mod staged;
 
 use std::path::{Path, PathBuf};
 
@@ -12,6 +13,12 @@ use serde_json::Value;
 use crate::cli::harness::Cli;
 
 const FREQUENT_COMPACTION: &str = "log.cleaner.backoff.ms=50";
+const STAGED_MARKER: &str = "retention.bytes=9223372036854775058";
+
+/// Creates a topic as an interrupted restore leaves it, with further flags of `topic create`.
+fn create_staged(cli: &Cli, topic: &str, flags: &[&str]) {
+    cli.run(0, &[&["topic", "create", topic, "-c", STAGED_MARKER, "-c", "retention.ms=-1"], flags].concat());
+}
 
 /// Returns the path of the test's backup directory.
 fn backup_dir(source: &Cli) -> String {

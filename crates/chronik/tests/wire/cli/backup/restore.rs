@@ -1,6 +1,7 @@
 //! Tests of what a restore reproduces, and of what it leaves alone.
 
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use chronik_protocol::messages::produce_response::PartitionProduceResponse;
 use chronik_protocol::messages::{ProduceRequest, TopicName};
 use chronik_protocol::{StrBytes, request};
 use serde_json::json;
@@ -17,7 +18,7 @@ use crate::support::responses;
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 const INVALID_RECORD: i16 = 87;
 
-fn connect(cli: &Cli) -> Conn {
+pub fn connect(cli: &Cli) -> Conn {
     Conn::open(cli.bootstrap.parse().unwrap()).unwrap()
 }
 
@@ -31,14 +32,20 @@ pub fn produce_batch(cli: &Cli, topic: &str, batch: &Batch) -> i64 {
 
 /// Sends restored batches to partition 0, and returns the error code.
 pub fn send_restored(cli: &Cli, topic: &str, batches: Vec<u8>) -> i16 {
-    let data = PartitionProduceData::default().with_restored_batches(batches.into());
+    send_restored_on(&mut connect(cli), topic, vec![batches]).error_code
+}
+
+/// Sends one element of `batches` to each of the first partitions, and returns the response for partition 0.
+pub fn send_restored_on(conn: &mut Conn, topic: &str, batches: Vec<Vec<u8>>) -> PartitionProduceResponse {
+    let data = (0..).zip(batches).map(|(index, batches)| {
+        PartitionProduceData::default().with_index(index).with_restored_batches(batches.into())
+    });
     let name = TopicName(StrBytes::from_string(topic.to_owned()));
-    let topic = TopicProduceData::default().with_name(name).with_partition_data(vec![data]);
+    let topic = TopicProduceData::default().with_name(name).with_partition_data(data.collect());
     let produce = ProduceRequest::default().with_acks(-1).with_timeout_ms(30_000).with_topic_data(vec![topic]);
-    let mut conn = connect(cli);
     conn.send(&request::encode(&produce, 9, 1, "test").unwrap()).unwrap();
     let (_, response) = request::decode_response::<ProduceRequest>(conn.recv().unwrap().into(), 9).unwrap();
-    response.responses[0].partition_responses[0].error_code
+    response.responses[0].partition_responses[0].clone()
 }
 
 fn topic_configs(cli: &Cli, topic: &str) -> Value {
@@ -205,7 +212,7 @@ fn retention_defaults_of_the_new_cluster_do_not_apply_and_expired_records_are_re
 #[test]
 fn broker_appends_only_valid_restored_batches_at_the_log_end_offset() {
     let cli = Cli::start();
-    cli.run(0, &["topic", "create", "t"]);
+    create_staged(&cli, "t", &[]);
     let at = |base_offset| Batch { base_offset, ..Batch::of(&[b"a", b"b"]) };
     let gap = |base_offset, delta| Batch { base_offset, last_offset_delta: Some(delta), ..Batch::of(&[]) }.encode();
     let mut reversed = at(0);

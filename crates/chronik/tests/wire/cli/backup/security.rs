@@ -11,8 +11,9 @@ use chronik_protocol::messages::{
     ProduceRequest,
 };
 
-use super::restore::send_restored;
+use super::restore::{connect, send_restored, send_restored_on};
 use super::*;
+use crate::cli::harness::wait_until;
 use crate::cli::users::{SASL, client_config};
 use crate::support::batch::Batch;
 
@@ -110,6 +111,43 @@ fn acls_do_not_allow_restored_batches() {
     cli.run_with_input(0, &["produce", "t"], "allowed\n");
     let batch = Batch { base_offset: 1, ..Batch::one(b"forged") };
     assert_eq!(send_restored(&cli, "t", batch.encode()), CLUSTER_AUTHORIZATION_FAILED);
+
+    let dir = backup_dir(&cli);
+    cli.run(0, &["backup", &dir, "--topic", "t"]);
+    cli.run(0, &["topic", "delete", "t"]);
+    assert!(cli.run(1, &["restore", &dir, "--topic", "t", "--dry-run"]).err.contains("super.users"));
+}
+
+#[test]
+fn restored_writes_are_audited_whenever_the_connection_or_the_partition_changes() {
+    let cli = Cli::start_with(&[AUTHORIZER, "super.users=User:ANONYMOUS"]);
+    for topic in ["a", "b"] {
+        create_staged(&cli, topic, &[]);
+        cli.run_with_input(0, &["produce", topic], "first\n");
+    }
+    let mut connections = [connect(&cli), connect(&cli)];
+    for (connection, topic, base_offset) in [(0, "a", 1), (0, "a", 2), (1, "a", 3), (1, "a", 4), (1, "b", 1)] {
+        let batch = Batch { base_offset, ..Batch::one(b"backdated") }.encode();
+        assert_eq!(send_restored_on(&mut connections[connection], topic, vec![batch]).error_code, 0);
+    }
+    let events = |partition| {
+        let log = cli.broker.as_ref().unwrap().log();
+        log.lines().filter(|line| line.contains("RESTORE") && line.contains(partition)).count()
+    };
+    wait_until("the last write is audited", || events("PARTITION:b-0") == 1);
+    assert_eq!(events("PARTITION:a-0"), 2);
+}
+
+#[test]
+fn dry_run_reports_that_a_cluster_without_an_authorizer_drops_the_acls() {
+    let (source, target) = (Cli::start_with(&[AUTHORIZER, "super.users=User:ANONYMOUS"]), Cli::start());
+    source.run(0, &["acl", "add", "read", "--topic", "t", "--allow", "ann"]);
+    let dir = backup_dir(&source);
+    source.run(0, &["backup", &dir]);
+    let warnings = |flags: &[&str]| {
+        target.run(0, &[&["restore", &dir], flags].concat()).err.matches("the ACLs are not restored").count()
+    };
+    assert_eq!([warnings(&["--dry-run"]), warnings(&["--dry-run", "--skip", "acls"]), warnings(&[])], [1, 0, 1]);
 }
 
 #[test]
