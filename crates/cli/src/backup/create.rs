@@ -131,7 +131,7 @@ async fn write_generation(
     let manifest = Manifest { format, generation, cluster_id, started_ms, topics, settings, warnings: stored };
     writer.commit(&manifest)?;
     let conclusion = format!("Wrote generation {generation} to {}.", args.dir.display());
-    Ok(Summary { topics: report, conclusion, generation, counts: count(&manifest) })
+    Ok(Summary { topics: report, conclusion, generation, counts: Some(count(&manifest)) })
 }
 
 fn warn_about_missing_topics(previous: &Manifest, topics: &[Topic], warnings: &mut Warnings) {

@@ -134,7 +134,8 @@ struct Summary {
     /// The sentence that follows the table.
     conclusion: String,
     generation: u32,
-    counts: Counts,
+    /// `None` in a dry run, which does not determine what the cluster lacks.
+    counts: Option<Counts>,
 }
 
 /// The numbers of items other than topics that a command copied.
@@ -165,7 +166,14 @@ pub(crate) async fn restore(args: RestoreArgs) -> Result<(), CliError> {
 fn print(summary: Result<Summary, CliError>, warnings: &Warnings, output: Output) -> Result<(), CliError> {
     warnings.iter().for_each(|warning| eprintln!("chronik: warning: {warning}"));
     let Summary { topics, conclusion, generation, counts } = summary?;
-    let Counts { groups, users, acls, quotas, configs } = counts;
+    let Some(Counts { groups, users, acls, quotas, configs }) = counts else {
+        return match output {
+            Output::Json => {
+                print_json(&json!({ "generation": generation, "topics": topics.json(), "warnings": warnings }))
+            }
+            Output::Table => print_line(&format!("{}\n{conclusion}", topics.table())),
+        };
+    };
     match output {
         Output::Json => print_json(&json!({
             "generation": generation, "topics": topics.json(), "groups": groups, "users": users, "acls": acls,

@@ -92,7 +92,7 @@ pub async fn run(args: &RestoreArgs, warnings: &mut Warnings) -> Result<Summary,
         set_topic_configs(&mut session, &pending, warnings).await?;
         conclusion = format!("Restored generation {generation} from {started}.");
     }
-    Ok(Summary { topics: report, conclusion, generation, counts })
+    Ok(Summary { topics: report, conclusion, generation, counts: (!args.dry_run).then_some(counts) })
 }
 
 /// Returns the manifest of the requested generation, with only the selected topics and with the flags applied to them.
