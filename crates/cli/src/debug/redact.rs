@@ -13,7 +13,8 @@ const HIDDEN: &str = "[hidden]";
 const MIN_PASSWORD_CHARS: usize = 8;
 /// The endings of names whose values are secrets, in the spelling of settings, environment variables and JSON fields.
 const SECRET_NAME: &str = "(?:pass(?:word|wd|phrase)s?|secret|credentials?|jaas[._-]?config|token|hmac|salt|\
-                           user[._-]?info|(?:secret|private|stored|server|api|access|keystore)[._-]?key)";
+                           user[._-]?info|(?:secret|private|stored|server|api|access|keystore|master|signing|\
+                           encryption|account)[._-]?key)";
 
 /// The rules that find secrets.
 pub struct Redactor {

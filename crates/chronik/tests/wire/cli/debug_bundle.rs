@@ -20,6 +20,8 @@ const LEAKY_LOG: &str = r#"S3CR3Tendofakeywhosestartwasrotatedaway
 + export KAFKA_SSL_KEYSTORE_PASSWORD=S3CR3T with spaces
 ssl.key.password = S3CR3T
 delegation.token.secret.key: S3CR3T
+KAFKA_DELEGATION_TOKEN_MASTER_KEY=S3CR3T
+jwt.signing.key=S3CR3T
 {"message":"sasl.jaas.config=x.ScramLoginModule required username=\"a\" password=\"S3CR3T\";"}
 {"client_secret": "S3CR3T", "stored_key": "S3CR3T"}
 x.PlainLoginModule required user_bob="S3CR3T"
