@@ -13,7 +13,8 @@ image:
   pullSecrets: []
 
 # Broker settings, such as `log.retention.hours: 72`. A change restarts the pods one at a time. With three or more
-# nodes, the chart defaults to default.replication.factor=3 and min.insync.replicas=2.
+# nodes, the chart defaults to default.replication.factor=3 and min.insync.replicas=2. The settings are stored in a pod
+# annotation, so pass secrets through `env` instead.
 config: {}
 
 # Additional environment variables in the format of a container's `env`, such as CHRONIK_LOG_FORMAT.

@@ -73,6 +73,11 @@ class Pod(threading.Thread):
             finally:
                 self.container.kill(may_have_exited=True)
 
+    def field(self, source: dict[str, Any]) -> str:
+        """Returns the label or annotation that a `fieldRef` of the downward API selects."""
+        ((kind, key),) = re.findall(r"^metadata\.(labels|annotations)\['(.+)'\]$", source["fieldRef"]["fieldPath"])
+        return self.metadata[kind].get(key, "")
+
     def to_container(self) -> ContainerSpec:
         variables: dict[str, str] = {}
 
@@ -81,8 +86,7 @@ class Pod(threading.Thread):
 
         for variable in self.container_spec["env"]:
             if source := variable.get("valueFrom"):
-                (label,) = re.findall(r"^metadata\.labels\['(.+)'\]$", source["fieldRef"]["fieldPath"])
-                variables[variable["name"]] = self.metadata["labels"].get(label, "")
+                variables[variable["name"]] = self.field(source)
             else:
                 variables[variable["name"]] = expand(variable["value"])
         self.volumes = {volume["name"]: self.prepare(volume) for volume in self.spec["volumes"]}
@@ -108,13 +112,15 @@ class Pod(threading.Thread):
         return path
 
     def write_files(self, volume: dict[str, Any]) -> None:
-        """Updates a ConfigMap or Secret volume. Its files are links through `..data`, which is replaced atomically."""
+        """Updates a volume of files from the API. They are links through `..data`, which is replaced atomically."""
         if source := volume.get("configMap"):
             data = self.kubernetes.get(f"configmaps/{source['name']}")["data"]
             files = {key: text.encode() for key, text in data.items()}
         elif source := volume.get("secret"):
             data = self.kubernetes.get(f"secrets/{source['secretName']}")["data"]
             files = {item["path"]: base64.b64decode(data[item["key"]]) for item in source["items"]}
+        elif source := volume.get("downwardAPI"):
+            files = {item["path"]: self.field(item).encode() for item in source["items"]}
         if not source or self.file_contents.get(volume["name"]) == files:
             return
         self.file_contents[volume["name"]], path = files, self.directory / volume["name"]

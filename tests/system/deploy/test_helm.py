@@ -76,6 +76,11 @@ def test_update_stops_at_a_pod_that_does_not_start_and_can_be_rolled_back(kubern
     terminal.run(rf"{INSTALL} --set 'config.num\.partitions=many'")
     wait_until("the new pod has exited", lambda: kubernetes.problems)
     assert "num.partitions" in kubernetes.problems.pop()
+    # A container that restarts in a pod that was not updated reads these files again.
+    old = before["chronik-0"]
+    for volume in old.spec["volumes"]:
+        old.write_files(volume)
+    assert "num.partitions" not in (old.volumes["config"] / "server.properties").read_text()
     assert "single" in before["chronik-2"].pre_stop.stdout + before["chronik-2"].pre_stop.stderr
     terminal.run(f"helm rollback chronik; kubectl delete pod chronik-2 --wait=false; {WAIT}")
     terminal.wait_for(f"{CLI} cluster status")
@@ -96,7 +101,8 @@ def test_api_server_accepts_all_options_and_a_pod_without_a_zone_exits(kubernete
     apply = "kubectl apply --dry-run=server --validate=strict --warnings-as-errors --output json --filename -"
     objects = json.loads(terminal.run(f"helm template other {CHART} --values {values} | {apply}"))["items"]
     by_name = {(each["kind"], each["metadata"]["name"]): each for each in objects}
-    assert "log.segment.bytes=1073741824\n" in by_name["ConfigMap", "other-chronik"]["data"]["server.properties"]
+    pod = by_name["StatefulSet", "other-chronik"]["spec"]["template"]
+    assert "log.segment.bytes=1073741824\n" in pod["metadata"]["annotations"]["chronik/server.properties"]
     annotations = by_name["Service", "other-chronik-4-external"]["metadata"]["annotations"]
     assert annotations["example.com/hostname"] == "chronik-4.example.com"
 

@@ -8,7 +8,7 @@ fail() {
 }
 
 # The list is not in the pod template, because a change to the number of pods would then restart all of them.
-KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=$(</mnt/shared/config/nodes)
+KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=$(</mnt/cluster/nodes)
 export KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS
 
 export KAFKA_ADVERTISED_LISTENERS="CLIENTS://$POD_HOST:9092,NODES://$POD_HOST:9093"

@@ -10,7 +10,3 @@ metadata:
   labels: {{- include "chronik.labels" . | nindent 4 }}
 data:
   nodes: {{ join "," $nodes | quote }}
-  server.properties: |
-    {{- include "chronik.properties" . | trim | nindent 4 }}
-  start.sh: |
-    {{- .Files.Get "files/start.sh" | trim | nindent 4 }}

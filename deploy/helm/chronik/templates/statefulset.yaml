@@ -23,7 +23,11 @@ spec:
         {{- include "chronik.selector" . | nindent 8 }}
         {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
-        checksum/config: {{ print (include "chronik.properties" .) (.Files.Get "files/start.sh") | sha256sum | quote }}
+        # A ConfigMap changes in place, so a bad value in it would also reach the pods that an update has not replaced.
+        chronik/server.properties: |
+          {{- include "chronik.properties" . | trim | nindent 10 }}
+        chronik/start.sh: |
+          {{- .Files.Get "files/start.sh" | trim | nindent 10 }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       automountServiceAccountToken: false
@@ -137,6 +141,7 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/kafka/data}
             - {name: config, mountPath: /mnt/shared/config, readOnly: true}
+            - {name: cluster, mountPath: /mnt/cluster, readOnly: true}
             - {name: tmp, mountPath: /tmp}
             {{- if $security.enabled }}
             - {name: tls, mountPath: /etc/kafka/secrets, readOnly: true}
@@ -144,6 +149,14 @@ spec:
             {{- end }}
       volumes:
         - name: config
+          downwardAPI:
+            items:
+              {{- range list "server.properties" "start.sh" }}
+              - path: {{ . }}
+                fieldRef:
+                  fieldPath: metadata.annotations['chronik/{{ . }}']
+              {{- end }}
+        - name: cluster
           configMap:
             name: {{ $name }}
         - name: tmp
