@@ -36,8 +36,16 @@ groups:
           description: >-
             No in-sync replica has supplied an intact copy. Start any offline brokers that have replicas of these
             partitions, and check the disk. The broker log names the corrupt files.
+      # A node can truncate records before its first scrape, and increase() ignores the first value of a series.
       - alert: ChronikDataLoss
-        expr: increase(chronik_lost_records_total[15m]) > 0 or increase(chronik_unclean_leader_elections_total[15m]) > 0
+        expr: >-
+          increase(chronik_lost_records_total[15m]) > 0
+          or increase(chronik_unclean_leader_elections_total[15m]) > 0
+          or (chronik_lost_records_total > 0 unless last_over_time(chronik_lost_records_total[5m] offset 10m))
+          or (
+            chronik_unclean_leader_elections_total > 0
+            unless last_over_time(chronik_unclean_leader_elections_total[5m] offset 10m)
+          )
         labels: {severity: critical}
         annotations:
           runbook_url: docs/guides/runbooks.md#chronikdataloss
@@ -152,7 +160,8 @@ groups:
           summary: "{{ $labels.instance }} omitted the metrics of {{ $value }} partitions or committed offsets"
           description: >-
             Raise metrics.max.partitions if Prometheus can store more series. This does not help if the broker leads
-            more than 1,000 lagging group partitions, which is the fixed limit for kafka_consumergroup_lag_seconds.
+            more than 1,000 lagging group partitions, which is the fixed limit for kafka_consumergroup_lag_seconds, or
+            if a group ID is longer than 255 bytes.
       - alert: ChronikMetricsTimeout
         expr: chronik_metrics_timed_out > 0
         for: 2m
@@ -182,8 +191,9 @@ groups:
       - alert: ChronikCertificateExpired
         expr: >-
           time() - (
-            chronik_certificate_expiration_timestamp_seconds
-            or (last_over_time(chronik_certificate_expiration_timestamp_seconds[1h]) and on (job, instance) up == 0)
+            chronik_certificate_expiration_timestamp_seconds{store="keystore"}
+            or last_over_time(chronik_certificate_expiration_timestamp_seconds{store="keystore"}[1h])
+            and on (job, instance) up == 0
           ) > 0
         labels: {severity: critical}
         annotations:
@@ -192,6 +202,15 @@ groups:
           description: >-
             Clients and nodes that depend on it cannot connect. Replace it in the {{ $labels.store }} of listener
             {{ $labels.listener }}. The node reloads the file without a restart.
+      - alert: ChronikTrustedCertificateExpired
+        expr: time() - chronik_certificate_expiration_timestamp_seconds{store="truststore"} > 0
+        labels: {severity: warning}
+        annotations:
+          runbook_url: docs/guides/runbooks.md#chroniktrustedcertificateexpired
+          summary: "The trusted certificate {{ $labels.subject }} on {{ $labels.instance }} has expired"
+          description: >-
+            If clients or nodes depend on it, replace it in the truststore of listener {{ $labels.listener }}.
+            Otherwise remove it. The node reloads the file without a restart.
       - alert: ChronikAuthenticationFailures
         expr: increase(kafka_server_socket_server_metrics_failed_authentication_total[2m]) > 0
         for: 4m

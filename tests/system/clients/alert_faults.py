@@ -30,6 +30,11 @@ def vanish(healthy: object) -> str:
     return f"{healthy}x{HEALTHY_SAMPLES} stale"
 
 
+def appear(faulty: object) -> str:
+    """Returns a series that the node starts exporting at the fault."""
+    return f"_x{HEALTHY_SAMPLES + 1} {faulty}x{HEALTHY_SAMPLES}"
+
+
 @dataclass(frozen=True)
 class Fault:
     """Series for which `alert` must fire `minutes` after the fault, and no alert may fire before it."""
@@ -63,6 +68,9 @@ FAULTS = [
     Fault("ChronikCorruptRecords", 16, {"chronik_corrupt_partitions": step(0, 1)}),
     Fault("ChronikDataLoss", 1, {"chronik_lost_records_total": step(0, 2)}),
     Fault("ChronikDataLoss", 1, {"chronik_unclean_leader_elections_total": step(0, 1)}),
+    # The node starts, and loses records before its first scrape.
+    Fault("ChronikDataLoss", 1, {"chronik_lost_records_total": appear(2)}),
+    Fault("ChronikDataLoss", 1, {"chronik_unclean_leader_elections_total": appear(1)}),
     Fault("ChronikLowDiskSpace", 1, {"chronik_data_dir_low_space": step(0, 1)}),
     Fault("ChronikSlowDisk", 1, {"chronik_data_dir_slow": step(0, 1)}),
     Fault(
@@ -99,6 +107,11 @@ FAULTS = [
     Fault("ChronikCertificateExpiring", 1, {EXPIRY: step(31 * DAY_S, 29 * DAY_S), LIFETIME: step(YEAR_S, YEAR_S)}),
     Fault("ChronikCertificateExpiring", 1, {EXPIRY: step(3 * DAY_S, DAY_S), LIFETIME: step(10 * DAY_S, 10 * DAY_S)}),
     Fault("ChronikCertificateExpired", 1, {EXPIRY: step(HEALTHY_S + 1, HEALTHY_S + 1)}),
+    Fault(
+        "ChronikTrustedCertificateExpired",
+        1,
+        {EXPIRY.replace("keystore", "truststore"): step(HEALTHY_S + 1, HEALTHY_S + 1)},
+    ),
     # The scrape fails because of the certificate.
     Fault("ChronikCertificateExpired", 1, {EXPIRY: vanish(HEALTHY_S + 1), "up": step(1, 0), **OTHER_CONTROLLER}),
     Fault(

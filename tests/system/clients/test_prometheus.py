@@ -237,10 +237,14 @@ def test_every_dashboard_query_returns_data(cluster: Cluster, prometheus: Promet
 
 def test_alerts_use_exported_series_and_do_not_fire_in_a_healthy_cluster(prometheus: Prometheus) -> None:
     run("promtool", "check", "config", DEPLOY / "prometheus" / "prometheus.yml")
+
+    def active() -> set[str]:
+        # The group `billing` has no consumer, so it is stuck and falls behind.
+        expected = {"ChronikConsumerGroupStuck", "ChronikConsumerGroupLag"}
+        return {rule["name"] for rule in prometheus.alerts() if rule["state"] != "inactive"} - expected
+
+    wait_until(lambda: f"these alerts are inactive: {active()}", lambda: not active(), interval_s=0.2)
     for rule in prometheus.alerts():
-        # The group `billing` has no consumer.
-        if rule["name"] != "ChronikConsumerGroupStuck":
-            assert rule["state"] != "firing", rule["name"]
         for metric in METRIC_NAME.findall(rule["query"]):
             until(f"{metric} of {rule['name']} is exported", functools.partial(prometheus.values, metric))
     # A fault proves nothing unless a node exports its series with the same labels.

@@ -14,9 +14,12 @@ use crate::partitions::Partition;
 
 /// The maximum number of `lag_seconds` values computed per scrape, because each may need a disk read.
 const MAX_LAG_TIME_LOOKUPS: usize = 1_000;
+/// The maximum length of the ID of a group that has metrics. Clients choose the ID, and every sample repeats it.
+const MAX_GROUP_ID_BYTES: usize = 255;
 
-/// Append times in milliseconds since the Unix epoch, by topic ID, partition and record offset.
-pub(crate) type AppendTimes = HashMap<(TopicId, PartitionId, Offset), i64>;
+/// The append time of the oldest unconsumed record, by topic ID, partition, committed offset and lag. The time is in
+/// milliseconds since the Unix epoch, and is `None` if the lag consists only of transaction markers.
+pub(crate) type AppendTimes = HashMap<(TopicId, PartitionId, Offset, i64), Option<i64>>;
 
 pub(super) struct Snapshot<'a> {
     pub(super) topics: Vec<TopicRow<'a>>,
@@ -54,8 +57,8 @@ pub(super) struct OffsetRow<'a> {
     pub(super) offset: Offset,
     /// The consumer lag in offsets, or `None` unless this broker leads with a current high watermark.
     pub(super) lag: Option<i64>,
-    /// Seconds since the oldest unconsumed record was appended. It is 0 if there is no lag and `None` if it was not
-    /// looked up.
+    /// Seconds since the oldest unconsumed record was appended. It is 0 if there is no such record and `None` if it was
+    /// not looked up.
     pub(super) lag_seconds: Option<f64>,
 }
 
@@ -107,7 +110,7 @@ fn group_rows<'a>(scrape: &'a Scrape<'_>) -> (Vec<GroupRow<'a>>, u64) {
     let mut omitted = 0;
     let mut rows = Vec::new();
     for (id, group) in image.groups() {
-        if group.offsets().len() >= budget {
+        if group.offsets().len() >= budget || id.len() > MAX_GROUP_ID_BYTES {
             omitted += group.offsets().len() as u64;
             continue;
         }
@@ -126,9 +129,9 @@ fn group_rows<'a>(scrape: &'a Scrape<'_>) -> (Vec<GroupRow<'a>>, u64) {
                     omitted += 1;
                     None
                 }
-                _ => {
+                Some(lag) => {
                     lookups_left -= 1;
-                    lag_times.seconds(broker, topic, committed.partition, committed.offset)
+                    lag_times.seconds(broker, topic, committed.partition, committed.offset, lag)
                 }
             };
             let (index, offset) = (committed.partition, committed.offset);
@@ -155,8 +158,15 @@ struct LagTimes {
 }
 
 impl LagTimes {
-    fn seconds(&mut self, broker: &MonitoredBroker, topic: &Topic, index: PartitionId, offset: Offset) -> Option<f64> {
-        let key = (topic.id, index, offset);
+    fn seconds(
+        &mut self,
+        broker: &MonitoredBroker,
+        topic: &Topic,
+        index: PartitionId,
+        offset: Offset,
+        lag: i64,
+    ) -> Option<f64> {
+        let key = (topic.id, index, offset, lag);
         let appended_ms = match (broker.partitions.get_if_open(topic.id, index), self.previous.get(&key)) {
             (Some(partition), _) => appended_ms(&partition, offset)?,
             // Use the cached append time for a closed log. The log has not changed, and opening it on every scrape
@@ -165,10 +175,13 @@ impl LagTimes {
             (None, None) => appended_ms(&*broker.partitions.get_leader(topic, index).ok()?, offset)?,
         };
         self.current.insert(key, appended_ms);
-        Some((broker.env.clock.wall_ms() - appended_ms).max(0) as f64 / 1_000.0)
+        Some(appended_ms.map_or(0, |ms| (broker.env.clock.wall_ms() - ms).max(0)) as f64 / 1_000.0)
     }
 }
 
-fn appended_ms(partition: &Partition, offset: Offset) -> Option<i64> {
-    partition.appended_ms(offset.max(partition.offsets().log_start))
+/// Returns a value of [`AppendTimes`], or `None` if the record cannot be read.
+fn appended_ms(partition: &Partition, committed: Offset) -> Option<Option<i64>> {
+    let offsets = partition.offsets();
+    let next = partition.skip_markers(committed.max(offsets.log_start), offsets.high_watermark);
+    if next >= offsets.high_watermark { Some(None) } else { partition.appended_ms(next).map(Some) }
 }

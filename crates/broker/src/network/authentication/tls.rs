@@ -99,7 +99,8 @@ impl TlsListeners {
 struct ExpiryWarnings(BTreeMap<CertificateValidity, i64>);
 
 impl ExpiryWarnings {
-    /// Logs each certificate daily before its expiry, at its expiry, and then hourly.
+    /// Logs each certificate daily before its expiry, at its expiry, and then hourly. An expired certificate in a
+    /// truststore is only a daily warning, because a bundle can contain CAs that are not in use.
     fn log_due(&mut self, certificates: Vec<(&str, CertificateValidity)>, now_s: i64) {
         let mut expiring = BTreeMap::<_, Vec<_>>::new();
         for (listener, certificate) in certificates {
@@ -126,6 +127,17 @@ impl ExpiryWarnings {
                     "a TLS certificate expires soon; replace it in its store, which is reloaded without a restart"
                 );
                 (now_s + DAY_S).min(not_after_s + 1)
+            } else if *store == "truststore" {
+                warn!(
+                    listeners,
+                    store,
+                    subject,
+                    serial,
+                    not_after,
+                    "a trusted TLS certificate has expired; replace it if clients or nodes depend on it, and otherwise \
+                     remove it from the truststore"
+                );
+                now_s + DAY_S
             } else {
                 error!(
                     listeners,

@@ -290,6 +290,23 @@ impl Partition {
         BatchHeader::parse(&batch).map(|header| header.max_timestamp)
     }
 
+    /// Returns the first offset in `from..end` that is not a transaction marker, or `end` if there is none. Returns
+    /// `from` without reading the log if the range is too long for one small read.
+    pub(crate) fn skip_markers(&self, mut from: Offset, end: Offset) -> Offset {
+        const MAX_MARKERS: i64 = 100;
+        const READ_BYTES: usize = 8 << 10;
+        if !(1..=MAX_MARKERS).contains(&(end.0 - from.0)) {
+            return from;
+        }
+        let batches = self.reader.read(from, READ_BYTES, false, end).unwrap_or_default();
+        let mut rest = &batches[..];
+        while let Some(marker) = BatchHeader::parse(rest).filter(BatchHeader::is_control) {
+            from = marker.next_offset();
+            rest = marker.size().and_then(|size| rest.get(size..)).unwrap_or_default();
+        }
+        from
+    }
+
     pub(crate) fn offsets(&self) -> Offsets {
         // The high watermark is read first, so that it never exceeds the log end offset that is read afterward.
         let high_watermark = self.high_watermark.load(Ordering::Acquire);

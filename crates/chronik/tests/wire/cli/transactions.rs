@@ -156,6 +156,17 @@ fn markers_add_no_lag_in_seconds() {
     cli.run(0, &["group", "reset", &group, "--topic", &topic, "--to", "2"]);
     let rows = cli.json(0, &["group", "lag", &group]);
     assert_eq!([&rows[0]["lag"], &rows[0]["lag_seconds"]], [2, 0]);
+
+    // The metrics of an external broker are not accessible.
+    let Some(broker) = cli.broker.as_ref().filter(|broker| broker.http_address().is_some()) else { return };
+    let exported_seconds = || {
+        let text = broker.metrics().unwrap().unwrap();
+        let sample = text.lines().find(|line| line.starts_with("kafka_consumergroup_lag_seconds{"));
+        sample.and_then(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
+    };
+    assert_eq!(exported_seconds(), Some(0.0));
+    cli.run_with_input(0, &["produce", &topic], "unread\n");
+    wait_until("the record after the markers adds lag", || exported_seconds() > Some(0.0));
 }
 
 #[test]

@@ -172,12 +172,26 @@ fn scrape_responds_without_the_disk_metrics_if_a_read_hangs() {
 }
 
 #[test]
+fn group_with_a_long_id_is_omitted() {
+    let nodes = Nodes::start(1, &[]);
+    run(&nodes, 0, &["topic", "create", "t", "-p", "2"], "");
+    let (longest, too_long) = ("a".repeat(255), "b".repeat(256));
+    for group in [&longest, &too_long] {
+        run(&nodes, 0, &["group", "reset", group, "--topic", "t", "--to", "latest"], "");
+    }
+    let text = nodes.metrics(1);
+    assert!(text.contains(&longest) && !text.contains(&too_long), "{text}");
+    assert_eq!(sample(&nodes, 1, "chronik_metrics_omitted"), Some(2.0));
+}
+
+#[test]
 fn certificate_expiry_is_exported_and_logged_across_reloads() {
     const DAY: Duration = Duration::from_secs(24 * 60 * 60);
     let (now, directory) = (SystemTime::now(), create_temp_dir().expect("directory should be accessible"));
     let root = CertificateAuthority::create("Test CA", now).expect("the CA should be created");
     let (keystore, truststore) = (directory.join("keystore.pem"), directory.join("ca.pem"));
-    fs::write(&truststore, &root.certificate).expect("file should be writable");
+    let unused = CertificateAuthority::create("Old CA", now - 4000 * DAY).expect("the CA should be created");
+    fs::write(&truststore, unused.certificate + &root.certificate).expect("file should be writable");
     let authority = CertificateAuthority::load(&root).expect("the CA should load");
     // A certificate expires 730 days after it is issued.
     let install = |expiry: SystemTime| {
@@ -206,6 +220,10 @@ fn certificate_expiry_is_exported_and_logged_across_reloads() {
     let own = "store=\"keystore\",subject=\"CN=broker\"";
     await_expiry(own, now + 31 * DAY);
     await_expiry("store=\"truststore\",subject=\"CN=Test CA\"", now + 3652 * DAY);
+    eventually("the expired CA is logged as a warning", || {
+        let is_warning = |line: &str| ["WARN", "has expired", "CN=Old CA"].iter().all(|part| line.contains(part));
+        nodes.log(1).lines().any(is_warning).then_some(()).ok_or_else(|| nodes.log(1))
+    });
     assert!(!nodes.log(1).contains("a TLS certificate"), "{}", nodes.log(1));
 
     // This certificate expires while it is in use.
