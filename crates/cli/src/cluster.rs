@@ -18,7 +18,7 @@ use crate::report::{Output, Report, check_failures, print_json, print_line};
 
 /// The time in milliseconds that a voter may lag before it is reported as unhealthy. The allowance covers a quick
 /// restart.
-const MAX_VOTER_LAG_MS: i64 = 5_000;
+pub(crate) const MAX_VOTER_LAG_MS: i64 = 5_000;
 
 /// The `chronik cluster` subcommands that query a running cluster.
 #[derive(Debug, Subcommand)]

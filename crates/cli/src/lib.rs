@@ -34,6 +34,7 @@ mod debug;
 mod disk_space;
 mod doctor;
 mod error;
+mod fenced;
 mod format;
 mod group;
 mod input;

@@ -9,6 +9,7 @@ use chronik_metadata::balance::NodeState;
 use chronik_protocol::types::BrokerId;
 use tokio::time::timeout;
 
+use crate::fenced::{CHECK_FENCED_NODE, running_but_fenced};
 use crate::reassignment::{Assignment, join};
 use crate::replicas::partitions;
 
@@ -30,8 +31,10 @@ async fn diagnose(client: &mut Client, metadata: &Metadata) -> Result<Vec<String
     if !is_degraded && client.nodes().await?.iter().all(|node| !node.is_fenced) {
         return Ok(Vec::new());
     }
-    let assignment = Assignment::load(client).await?;
-    let mut steps = partition_steps(&assignment);
+    let assignment = Assignment::load_best_effort(client).await?;
+    let fenced = BrokerId::from_integers(&running_but_fenced(client).await?);
+    let mut steps: Vec<_> = fenced.iter().map(|id| fenced_node_step(&assignment, *id)).collect();
+    steps.extend(partition_steps(&assignment, &fenced));
     let is_copying = |index: &usize| {
         let partition = &assignment.partitions[*index];
         partition.is_reassigning && !partition.isr.is_empty()
@@ -46,7 +49,7 @@ async fn diagnose(client: &mut Client, metadata: &Metadata) -> Result<Vec<String
     }
     let hosts: BTreeSet<_> = partitions(metadata).flat_map(|(_, partition)| &partition.replicas).collect();
     let empty = assignment.nodes.iter().filter(|node| node.state == NodeState::Offline && !hosts.contains(&node.id.0));
-    let empty: Vec<_> = empty.map(|node| node.id).collect();
+    let empty: Vec<_> = empty.map(|node| node.id).filter(|id| !fenced.contains(id)).collect();
     if !empty.is_empty() {
         steps.push(format!(
             "Offline nodes without replicas: {}. Start them, or run `chronik node remove {}` if they will not return.",
@@ -57,12 +60,34 @@ async fn diagnose(client: &mut Client, metadata: &Metadata) -> Result<Vec<String
     Ok(steps)
 }
 
+/// Returns the step for a node that is running but fenced.
+fn fenced_node_step(assignment: &Assignment, id: BrokerId) -> String {
+    let mut step = format!(
+        "Node {id} is running but fenced: {CHECK_FENCED_NODE}. It resumes automatically when the cause is fixed."
+    );
+    let is_waiting = |index: &usize| {
+        let partition = &assignment.partitions[*index];
+        partition.isr.is_empty() && partition.replicas.contains(&id)
+    };
+    let waiting: Vec<_> = (0..assignment.partitions.len()).filter(is_waiting).collect();
+    if !waiting.is_empty() {
+        step += &format!(" Its partitions that have no leader: {}.", summarize(assignment, &waiting));
+    }
+    step
+}
+
 /// Returns the steps for the partitions that have no leader, or that have an offline replica which is not being
-/// replaced.
-fn partition_steps(assignment: &Assignment) -> Vec<String> {
+/// replaced. The `fenced` nodes are running, so no step suggests starting them or giving up their records.
+fn partition_steps(assignment: &Assignment, fenced: &[BrokerId]) -> Vec<String> {
+    let offline_replicas = |index: usize| -> Vec<BrokerId> {
+        assignment.offline_replicas(index).into_iter().filter(|id| !fenced.contains(id)).collect()
+    };
     let (mut leaderless, mut lost, mut degraded) = (Vec::new(), Vec::new(), Vec::new());
     for (index, partition) in assignment.partitions.iter().enumerate() {
-        let offline = assignment.offline_replicas(index).len();
+        if partition.isr.is_empty() && partition.replicas.iter().any(|id| fenced.contains(id)) {
+            continue;
+        }
+        let offline = offline_replicas(index).len();
         if partition.isr.is_empty() && offline == partition.replicas.len() {
             lost.push(index);
         } else if partition.isr.is_empty() {
@@ -72,7 +97,7 @@ fn partition_steps(assignment: &Assignment) -> Vec<String> {
         }
     }
     let offline_nodes = |partitions: &[usize]| -> BTreeSet<BrokerId> {
-        partitions.iter().flat_map(|index| assignment.offline_replicas(*index)).collect()
+        partitions.iter().flat_map(|index| offline_replicas(*index)).collect()
     };
     let mut steps = Vec::new();
     if !leaderless.is_empty() {
@@ -85,8 +110,7 @@ fn partition_steps(assignment: &Assignment) -> Vec<String> {
         ));
     }
     if !degraded.is_empty() {
-        let shortage =
-            |index: &usize| assignment.offline_replicas(*index).len().saturating_sub(assignment.spare_nodes(*index));
+        let shortage = |index: &usize| offline_replicas(*index).len().saturating_sub(assignment.spare_nodes(*index));
         let add_nodes = match degraded.iter().map(shortage).max().unwrap_or(0) {
             0 => String::new(),
             1 => "add 1 node and ".to_owned(),

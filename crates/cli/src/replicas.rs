@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_client::{Client, ConfigEntry, Metadata, PartitionInfo, Resource, ResourceType, TopicInfo};
+use chronik_client::{Client, ClientError, ConfigEntry, Metadata, PartitionInfo, Resource, ResourceType, TopicInfo};
 use tokio::time::timeout;
 
 use crate::common::NODE_QUERY_TIMEOUT;
@@ -30,13 +30,17 @@ pub fn broker_resource(id: i32) -> Resource {
     Resource { kind: ResourceType::Broker, name: id.to_string() }
 }
 
-/// Returns whether `broker.drain` is set on a node. Returns `false` if the node does not respond in time or does not
-/// have that config.
-pub async fn is_drained(client: &mut Client, id: i32) -> bool {
+/// Returns whether `broker.drain` is set on a node. Apache Kafka does not have that config.
+pub async fn is_drained(client: &mut Client, id: i32) -> Result<bool, ClientError> {
     let keys = [DRAIN_CONFIG.to_owned()];
-    let configs = timeout(NODE_QUERY_TIMEOUT, client.describe_configs(&broker_resource(id), Some(&keys))).await;
+    let configs = client.describe_configs(&broker_resource(id), Some(&keys)).await?;
     let is_set = |config: &ConfigEntry| config.name == DRAIN_CONFIG && config.value.as_deref() == Some("true");
-    matches!(configs, Ok(Ok(configs)) if configs.iter().any(is_set))
+    Ok(configs.iter().any(is_set))
+}
+
+/// Returns whether a node reports in time that it is drained. The result is for display, and must not place replicas.
+pub async fn reports_drained(client: &mut Client, id: i32) -> bool {
+    matches!(timeout(NODE_QUERY_TIMEOUT, is_drained(client, id)).await, Ok(Ok(true)))
 }
 
 /// Returns the size in bytes of each partition on a node. Returns an empty map if the DescribeLogDirs request fails.

@@ -2,6 +2,7 @@
 
 import contextlib
 import shutil
+import subprocess
 import time
 from collections.abc import Callable
 
@@ -333,3 +334,29 @@ def test_topic_can_be_deleted_while_all_disks_are_completely_full(start_cluster)
     cluster.start()
     kept.write_unique(client, 10)
     kept.check_records(client)
+
+
+def test_node_with_a_full_disk_is_not_treated_as_lost(start_cluster):
+    cluster = start_cluster(3, SETTINGS, disk=(Disk, 256))
+    client, controller = RawClient(cluster), cluster.controller()
+    node = cluster.others(controller)[0]
+    orders = TopicHistory(client, "orders", [node])
+    orders.write_unique(client, 10)
+    node.disk.fill()
+    wait_until_fenced(cluster, node)
+
+    def failing_output(*arguments: object) -> str:
+        command = [f"{word}" for word in controller.cli_command(*arguments)]
+        result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S)
+        assert result.returncode == 1, result
+        return result.stdout + result.stderr
+
+    diagnosis, drain = f"ode {node.number} is running but fenced", ("node", "drain", node.number, "--timeout", "1s")
+    status = failing_output("cluster", "status")
+    assert diagnosis in status and "--accept-data-loss" not in status and "Start the offline" not in status
+    assert "could discard intact records" in failing_output(*drain, "--accept-data-loss")
+    drained = failing_output(*drain)
+    assert diagnosis in drained and "--accept-data-loss" not in drained
+    node.disk.ballast.unlink()
+    cluster.wait_until("the node is shown as drained", lambda: "drained" in controller.cli("node", "list"))
+    orders.check_records(client)

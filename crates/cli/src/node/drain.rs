@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_client::{
-    Client, ClientError, ConfigChange, ElectionType, Metadata, PartitionInfo, Reassignment, TopicPartition,
+    Client, ClientError, ConfigChange, ElectionType, Metadata, NodeInfo, PartitionInfo, Reassignment, TopicPartition,
 };
 use chronik_metadata::balance::drain;
 use chronik_protocol::error::ErrorCode;
@@ -17,12 +17,13 @@ use tokio::time::{Instant, sleep};
 use super::partition_cells;
 use crate::common::parse_duration;
 use crate::error::CliError;
+use crate::fenced::{CHECK_FENCED_NODE, running_but_fenced};
 use crate::reassignment::throttle::ThrottleArg;
 use crate::reassignment::{
     Assignment, CopyProgress, POLL_INTERVAL, Rejected, cancel, controller_metadata, is_not_reassigning, join, start,
     without,
 };
-use crate::replicas::{DRAIN_CONFIG, broker_resource, partitions};
+use crate::replicas::{DRAIN_CONFIG, broker_resource, is_drained, partitions};
 use crate::report::{Output, Report};
 
 #[derive(Debug, Args)]
@@ -56,6 +57,14 @@ struct Remaining {
     moving: Vec<Reassignment>,
 }
 
+/// The state of the nodes that explains why replicas remain.
+struct Hosts {
+    /// The nodes that are running but fenced.
+    fenced: Vec<i32>,
+    /// The nodes that can receive replicas.
+    available: Vec<i32>,
+}
+
 /// The results of the requests that a drain has sent so far.
 #[derive(Default)]
 struct Changes {
@@ -71,12 +80,20 @@ impl Drain {
             return Err(CliError::Failed(format!("node {id} is not a registered broker, so it has nothing to drain")));
         }
         nodes.retain(|node| self.ids.contains(&node.id));
+        let fenced = running_but_fenced(client).await?;
+        if let Some(id) = self.ids.iter().find(|id| self.accept_data_loss && fenced.contains(id)) {
+            return Err(CliError::Failed(format!(
+                "node {id} is running but fenced, so --accept-data-loss could discard intact records; \
+                 {CHECK_FENCED_NODE}. If its data is permanently lost, stop the node and run the command again"
+            )));
+        }
         let change = [match self.undo {
             true => ConfigChange::Delete(DRAIN_CONFIG.to_owned()),
             false => ConfigChange::Set(DRAIN_CONFIG.to_owned(), "true".to_owned()),
         }];
         // An offline node that only loses its replicas is not marked, so that a new node can take over its ID.
-        for node in nodes.iter().filter(|node| !node.is_fenced || self.undo || self.keep_replicas) {
+        let is_marked = |node: &NodeInfo| !node.is_fenced || fenced.contains(&node.id) || self.keep_replicas;
+        for node in nodes.iter().filter(|node| is_marked(node) || self.undo) {
             client.alter_configs(&broker_resource(node.id), &change, false).await?;
         }
         let mut report = Report::new(&["node", "topic", "partition", "result"]);
@@ -87,16 +104,23 @@ impl Drain {
         }
         let (mut changes, mut progress) = (Changes::default(), CopyProgress::new());
         let mut remaining = self.move_and_wait(client, &mut changes, &mut progress).await?;
+        let hosts = self.hosts(client, &remaining).await?;
         for node in &nodes {
-            let is_marked = !node.is_fenced || self.keep_replicas;
-            report.add_row(node_cells(node.id, if is_marked { "drained" } else { "offline" }));
+            let result = match is_marked(node) {
+                true if hosts.fenced.contains(&node.id) => {
+                    &format!("drained; the node is running but fenced: {CHECK_FENCED_NODE}")
+                }
+                true => "drained",
+                false => "offline",
+            };
+            report.add_row(node_cells(node.id, result));
             if remaining.is_controller(node.id) {
                 report.mark_unhealthy(
                     "the node is still the active controller: check that another voter is online and not drained, \
                      then run the command again",
                 );
             }
-            self.report_remaining_replicas(&mut report, node.id, &remaining, &changes.rejected);
+            self.report_remaining_replicas(&mut report, node.id, &remaining, &hosts, &changes.rejected);
         }
         for (topic, partition) in &changes.elected {
             let result = json!("unclean election: records that only the drained nodes had are lost");
@@ -195,10 +219,30 @@ impl Drain {
         Ok(())
     }
 
-    fn report_remaining_replicas(&self, report: &mut Report, id: i32, remaining: &Remaining, rejected: &Rejected) {
+    /// Reads the state of the nodes. It lists no available node if no replica has to move.
+    async fn hosts(&self, client: &mut Client, remaining: &Remaining) -> Result<Hosts, ClientError> {
+        let mut hosts = Hosts { fenced: running_but_fenced(client).await?, available: Vec::new() };
+        if !self.keep_replicas && self.hosted(remaining).next().is_some() {
+            for broker in remaining.metadata.brokers.iter().filter(|broker| !self.ids.contains(&broker.id)) {
+                if !is_drained(client, broker.id).await? {
+                    hosts.available.push(broker.id);
+                }
+            }
+        }
+        Ok(hosts)
+    }
+
+    fn report_remaining_replicas(
+        &self,
+        report: &mut Report,
+        id: i32,
+        remaining: &Remaining,
+        hosts: &Hosts,
+        rejected: &Rejected,
+    ) {
         let leaving = remaining.moving.iter().filter(|moving| moving.removing.contains(&id));
         let leaving: BTreeSet<_> = leaving.map(Reassignment::key).collect();
-        let mut follower_count = 0;
+        let (mut follower_count, mut movable_count) = (0, 0);
         for (topic, partition) in partitions(&remaining.metadata).filter(|(_, p)| p.replicas.contains(&id)) {
             let cells = partition_cells(id, topic, partition.index);
             let reason = match partition.replicas.len() {
@@ -206,8 +250,14 @@ impl Drain {
                     report.add_api_error(cells, e);
                     continue;
                 }
-                _ if partition.leader < 0 && !self.keep_replicas => &self.explain_leaderless(remaining, partition),
+                _ if partition.leader < 0 && !self.keep_replicas => {
+                    &self.explain_leaderless(remaining, hosts, partition)
+                }
                 _ if leaving.contains(&key(topic, partition)) => continue,
+                _ if !without(&hosts.available, &partition.replicas).is_empty() => {
+                    movable_count += 1;
+                    continue;
+                }
                 _ if partition.leader != id => {
                     follower_count += 1;
                     continue;
@@ -223,6 +273,13 @@ impl Drain {
             };
             report.add_failure(cells, reason);
         }
+        if movable_count > 0 {
+            let reason = format!(
+                "the node keeps {movable_count} replicas that another node could host, for example because their \
+                 reassignments were canceled; run the command again"
+            );
+            report.add_failure(vec![json!(id)], &reason);
+        }
         if follower_count > 0 && !self.keep_replicas {
             let kept =
                 format!("the node keeps {follower_count} follower replicas: no other node is available to host them");
@@ -233,10 +290,12 @@ impl Drain {
         }
     }
 
-    fn explain_leaderless(&self, remaining: &Remaining, partition: &PartitionInfo) -> String {
+    fn explain_leaderless(&self, remaining: &Remaining, hosts: &Hosts, partition: &PartitionInfo) -> String {
         let offline = remaining.offline_replicas(partition);
         let others = without(&offline, &self.ids);
-        let remedy = if !others.is_empty() {
+        let remedy = if let Some(id) = offline.iter().find(|id| hosts.fenced.contains(id)) {
+            format!("node {id} is running but fenced: {CHECK_FENCED_NODE}")
+        } else if !others.is_empty() {
             format!("start or also drain its other offline nodes ({})", join(others, ", "))
         } else if self.accept_data_loss {
             "no running node could be elected yet; check that a node is available, and run the command again".to_owned()

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::cluster::no_controller;
 use crate::common::CommonArgs;
 use crate::error::CliError;
-use crate::replicas::{is_drained, partitions};
+use crate::replicas::{partitions, reports_drained};
 use crate::report::{Output, Report};
 
 #[derive(Debug, ClapArgs)]
@@ -70,7 +70,7 @@ async fn list(client: &mut Client, output: Output) -> Result<(), CliError> {
             // The node is a dedicated controller, or it has not registered yet.
             None => member.map(|member| if member.is_unfenced() { "up" } else { "fenced" }),
             Some(node) if node.is_fenced => Some("fenced"),
-            Some(_) if is_drained(client, id).await => Some("drained"),
+            Some(_) if reports_drained(client, id).await => Some("drained"),
             Some(_) => Some("up"),
         };
         let first_listener = || quorum.listeners.get(&id)?.first().map(|(_, address)| address);

@@ -67,9 +67,17 @@ impl Reassign {
                 continue;
             };
             let current = &partitions[position].replicas;
-            if let Some(id) = without(&without(&self.replicas, current), &running).first() {
+            let added = without(&self.replicas, current);
+            if let Some(id) = without(&added, &running).first() {
                 report
                     .add_failure(name, &format!("node {id} is offline or does not exist, so it cannot copy a replica"));
+                continue;
+            }
+            // The new replica would stay empty, and an unclean election could make it replace the real copy.
+            if !added.is_empty() && partitions[position].leader < 0 {
+                let reason = "the partition has no leader from which to copy new replicas; `chronik cluster status` \
+                              shows how to repair it";
+                report.add_failure(name, reason);
                 continue;
             }
             rows.push([name, vec![json!(current), json!(self.replicas)]].concat());

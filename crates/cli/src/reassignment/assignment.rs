@@ -8,7 +8,7 @@ use chronik_protocol::types::BrokerId;
 
 use super::controller_metadata;
 use super::progress::replica_sizes;
-use crate::replicas::{is_drained, stored_topics};
+use crate::replicas::{is_drained, reports_drained, stored_topics};
 
 /// The registered nodes and all partitions that have logs. A partition has the same index in each list.
 pub struct Assignment {
@@ -20,12 +20,28 @@ pub struct Assignment {
 
 impl Assignment {
     /// Reads the current assignment. All sizes are 0 until [`Assignment::load_sizes`] is called.
+    ///
+    /// # Errors
+    ///
+    /// Also fails if an unfenced node does not report whether it is drained, because a plan could move replicas to it.
     pub async fn load(client: &mut Client) -> Result<Assignment, ClientError> {
+        Assignment::load_with(client, is_drained).await
+    }
+
+    /// Reads the current assignment like [`Assignment::load`], but a node that does not respond counts as available.
+    pub async fn load_best_effort(client: &mut Client) -> Result<Assignment, ClientError> {
+        Assignment::load_with(client, async |client: &mut Client, id| Ok(reports_drained(client, id).await)).await
+    }
+
+    async fn load_with(
+        client: &mut Client,
+        is_drained: impl AsyncFn(&mut Client, i32) -> Result<bool, ClientError>,
+    ) -> Result<Assignment, ClientError> {
         let mut nodes = Vec::new();
         for node in client.nodes().await? {
             let state = match node.is_fenced {
                 true => NodeState::Offline,
-                false if is_drained(client, node.id).await => NodeState::Drained,
+                false if is_drained(client, node.id).await? => NodeState::Drained,
                 false => NodeState::Available,
             };
             nodes.push(Node { id: BrokerId(node.id), rack: node.rack, state });

@@ -230,11 +230,19 @@ impl Layout {
         self.partitions[index].freedom = Freedom::NewReplicas;
     }
 
-    /// Removes a replica that is not in `isr`, or else one that shares a rack, or else the most loaded follower.
+    /// Removes a replica that is not in `isr`, or else one on a drained node, or else one that shares a rack, or else
+    /// the most loaded follower.
     pub fn remove_least_useful_replica(&mut self, index: usize, isr: &[BrokerId]) {
         let uselessness = |(position, node): &(usize, &usize)| {
             let is_out_of_sync = !isr.contains(&self.ids[**node]);
-            (is_out_of_sync, self.rack_peers(index, **node, **node), *position > 0, self.load(index, **node))
+            let is_drained = self.states[**node] == NodeState::Drained;
+            (
+                is_out_of_sync,
+                is_drained,
+                self.rack_peers(index, **node, **node),
+                *position > 0,
+                self.load(index, **node),
+            )
         };
         if let Some((_, node)) = self.partitions[index].replicas.iter().enumerate().max_by_key(uselessness) {
             self.remove_replica(index, self.ids[*node]);

@@ -131,7 +131,8 @@ pub fn drain(nodes: &[Node], partitions: &[PartitionReplicas], drained: &[Broker
 }
 
 /// Plans the reassignments that give each partition of `topics` exactly `replication_factor` replicas on running nodes.
-/// Replicas on offline nodes are replaced. If a partition has too many replicas, it loses the out-of-sync ones first.
+/// Replicas on offline nodes are replaced. If a partition has too many replicas, it loses the out-of-sync ones first,
+/// and then those on drained nodes.
 pub fn resize(
     nodes: &[Node],
     partitions: &[PartitionReplicas],

@@ -264,6 +264,14 @@ fn drain_replaces_the_offline_replica_first_if_nodes_are_scarce() {
 
 /// If the cost of one step depended on the number of partitions, this test would take hours.
 #[test]
+fn resize_removes_the_replica_of_a_drained_node_first() {
+    let mut cluster = Cluster::new(&["a", "b", "b"]).topic(1, 0, &[&[1, 2, 3]]);
+    cluster.nodes[0].state = NodeState::Drained;
+    let plan = resize(&cluster.nodes, &cluster.partitions, &BTreeSet::from([0]), 2);
+    assert_eq!(BTreeSet::from_iter(BrokerId::to_integers(&plan.targets[0].1)), BTreeSet::from([2, 3]));
+}
+
+#[test]
 fn balances_100_000_partitions() {
     for partitions_per_topic in [1, 100_000] {
         let (mut before, mut rng) = (Cluster::new(&["a", "b", "c"].repeat(4)), Rng(1));

@@ -108,6 +108,8 @@ fn lost_majority_is_replaced_by_nodes_with_new_ids() {
 
     // One new node is enough to meet `min.insync.replicas` again.
     nodes.add();
+    let (_, error) = run(&nodes, 1, &["partition", "reassign", "single", "--replicas", "2,4"], "");
+    assert!(error.contains("no leader from which to copy"), "{error}");
     let (plan, error) = run(&nodes, 1, &["balance"], "");
     assert!(plan.is_empty() && error.contains("6 partitions were not balanced"), "{plan}{error}");
     let (_, error) = run(&nodes, 1, &["node", "drain", "2", "3", "--timeout", "50s"], "");

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::cli::harness::Cli;
 use crate::cluster::client::{agreed_metadata, eventually};
+use crate::cluster::command_line::spawn;
 use crate::cluster::nodes::Nodes;
 use crate::cluster::placement::{create_large_topic, replicas, run};
 
@@ -85,6 +86,35 @@ fn reassignment_is_throttled_listed_canceled_and_awaited() {
     assert_eq!(run(&nodes, &["partition", "reassignments", "--throttle", "100000000", "--wait", "50s"]), json!([]));
     replicas(&nodes, "t", |assignment| assignment == [[2]]);
     assert_throttle(&cli, None, &[]);
+}
+
+#[test]
+fn drain_fails_if_its_reassignments_are_canceled() {
+    let (mut nodes, _) = cluster_with_large_topic();
+    run(&nodes, &["partition", "reassign", "t", "--replicas", "1,2", "--wait", "50s"]);
+    nodes.add();
+    agreed_metadata(&nodes);
+    let drain = spawn(&nodes, &["node", "drain", "2", "--throttle", "1", "--timeout", "50s"]);
+    eventually("the reassignment has started", || match run(&nodes, &["partition", "reassignments"]) {
+        listed if listed[0]["adding"] == json!([3]) => Ok(()),
+        listed => Err(listed.to_string()),
+    });
+    assert_eq!(run(&nodes, &["partition", "cancel", "--all"])[0]["result"], "canceled");
+    let output = drain.wait_with_output().expect("waiting for the process should succeed");
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && error.contains("1 replicas that another node could host"), "{output:?}");
+}
+
+#[test]
+fn balance_fails_if_a_node_does_not_report_whether_it_is_drained() {
+    let nodes = Nodes::start(3, &["broker.session.timeout.ms=120000"]);
+    run(&nodes, &["node", "drain", "3"]);
+    nodes.pause(3);
+    let cli = Cli::for_address(nodes.address(1).to_string());
+    let settings = cli.file("client.properties", "request.timeout.ms=5000\nsocket.connection.setup.timeout.ms=5000");
+    let error = cli.run(1, &["balance", "--dry-run", "--command-config", &settings]).err;
+    nodes.resume(3);
+    assert!(error.contains(&nodes.address(3).to_string()), "{error}");
 }
 
 #[test]

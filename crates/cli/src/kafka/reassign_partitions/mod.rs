@@ -115,7 +115,8 @@ async fn generate(client: &mut Client, args: &Args, path: &Path) -> Result<(), C
         let repeated = join(repeated_topics, ", ");
         return Err(error(format!("List of topics to reassign contains duplicate entries: [{repeated}]")));
     }
-    let mut assignment = Assignment::load(client).await?;
+    // The broker list alone decides which nodes receive replicas, so it does not matter which ones are drained.
+    let mut assignment = Assignment::load_best_effort(client).await?;
     // Without some sizes, the plan is still valid and only spreads the bytes less evenly.
     assignment.load_sizes(client).await;
     let current = current_replicas(&controller_metadata(client).await?, topics.iter())?;
