@@ -27,7 +27,7 @@ def test_guide(guide, mirror_maker, hosts):
 
     (terminal.home / "mirror.properties").write_text(guide.block("clusters ="))
     mirror = guide.start("connect-mirror-maker.sh")
-    terminal.wait_for("chronik group lag billing | grep -E 'orders +3 +0$'")
+    terminal.wait_for("chronik group lag billing | grep -E 'orders +3 +0 '")
     guide.run_until("chronik topic delete")
     mirror.stop()
     assert len(terminal.run("chronik consume orders -e").split()) == 300

@@ -1,5 +1,6 @@
 """Follows the monitoring guide."""
 
+from system.harness.process import wait_until
 from system.harness.programs import require
 
 ALL_NODES_ARE_UP = """
@@ -17,5 +18,9 @@ def test_guide(guide, hosts):
     config.write_text(config.read_text().split("scrape_configs:")[0] + guide.block("scrape_configs:"))
     guide.start("prometheus --config.file")
     guide.terminal.wait_for(ALL_NODES_ARE_UP)
+    # The wire tests cover the rows for stuck members, which take too long to appear.
+    guide.terminal.run("echo first | chronik produce orders; chronik consume orders -g billing --from beginning -e")
+    watch = guide.terminal.start(guide.take("--watch").script)
+    wait_until("the group is listed", lambda: "billing" in watch.stdout.read_text(), check=watch.assert_running)
     guide.start("CHRONIK_LOG=", hosts[1])
     hosts.wait_until_ready(1)

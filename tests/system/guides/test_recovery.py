@@ -53,7 +53,13 @@ def test_guide(guide, hosts):
     guide.run("--yes", hosts[1])
     hosts.start(1)
     guide.run("chronik node list", retry=True)
-    guide.start("--node-id 3", hosts[3])
+    with_old_id = guide.take("--node-id 3")
+    # One node with a new ID takes some of the replicas, and two nodes with the old IDs restore the others.
+    hosts.erase(4)
+    hosts.start(4)
+    hosts.wait_until_ready(4)
+    guide.run("chronik node drain", status=1)
+    hosts[3].start(with_old_id.script)
     hosts.start(2)
     wait_until_healthy()
     assert guide.terminal.run("chronik consume orders -e").split() == [f"{value}" for value in range(801, 1001)]
