@@ -34,6 +34,7 @@
 //!     protocols: vec![Protocol { name: "range".into(), metadata: bytes::Bytes::new() }],
 //!     requires_member_id: false,
 //!     can_skip_assignment: true,
+//!     reason: String::new(),
 //! };
 //!
 //! let (now_ms, waiter) = (0, 1);
@@ -48,6 +49,7 @@
 pub mod classic;
 pub mod consumer;
 mod memory;
+mod reason;
 pub mod transaction;
 
 pub use classic::{

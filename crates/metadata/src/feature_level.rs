@@ -49,6 +49,10 @@ features! {
     SystemTopics = 3,
     /// A node can be only a broker or only a controller (decision 0056).
     NodeRoles = 4,
+    /// Entries record their time and the reasons for controller elections and rebalances (decision 0063).
+    ChangeReasons = 5,
+    /// Nodes relay the requests of HTTP clients and report their activity to each other (decision 0062).
+    HttpApi = 5,
 }
 
 /// Returns the level that a node supports if its message does not state one.
@@ -121,6 +125,8 @@ impl Record {
             RemovalBound(_) => Feature::RemovalBounds,
             QuorumMember(member) if member.is_broker_only => Feature::NodeRoles,
             RegisterBroker(node) if node.is_controller_only => Feature::NodeRoles,
+            ControllerElected(record) if !record.reason.is_empty() => Feature::ChangeReasons,
+            Timestamp(_) | Rebalance(_) => Feature::ChangeReasons,
             Group(record) => with_owner(&record.owner),
             ConsumerGroup(record) => with_owner(&record.owner),
             OffsetCommit(record) => with_owner(&record.owner),

@@ -46,6 +46,7 @@ pub mod placement;
 pub mod record;
 pub mod request;
 pub mod snapshot;
+pub mod timeline;
 
 pub use controller::{Controller, Decision};
 pub use image::{Image, Partition, Topic};

@@ -6,7 +6,7 @@
 //! A new type or field therefore needs a new level in [`crate::feature_level`].
 //!
 //! Type numbers are grouped by tens and never reused: 0 cluster, 10 brokers, 20 topics, 30 configs, 40 producer IDs, 50
-//! groups and offsets, 60 transactions, 70 users, ACLs and quotas.
+//! groups and offsets, 60 transactions, 70 users, ACLs and quotas, 80 the timeline.
 //!
 //! Records implement `Serialize` so that users can read the `__meta` topic as JSON. Those that also implement
 //! `Deserialize` are part of requests that nodes forward to the controller.
@@ -14,6 +14,7 @@
 mod credentials;
 mod groups;
 mod system_topics;
+mod timeline;
 mod transactions;
 
 use std::fmt;
@@ -36,6 +37,7 @@ pub use self::groups::{
     TopicPartitions,
 };
 pub use self::system_topics::{Deletion, SystemPartitionRecord};
+pub use self::timeline::{Rebalance, Timestamp};
 pub use self::transactions::{
     AbortTransactions, EndTransaction, EndedTransactionRecord, ExtendTransaction, LastTransaction, MarkersReplicated,
     PendingOffset, ProducerRecord, RemoveTransactionalId, StagedOffsets, TransactionalIdRecord,
@@ -157,7 +159,7 @@ pub struct FeatureLevel {
 
 /// A record of a node becoming the active controller. It is in the first entry of each controller epoch, so that the
 /// epoch is durable before it is used.
-#[derive(Clone, Copy, PartialEq, Eq, Message, Serialize)]
+#[derive(Clone, PartialEq, Eq, Message, Serialize)]
 pub struct ControllerElected {
     /// The node ID of the new controller.
     #[prost(int32, tag = "1")]
@@ -165,6 +167,10 @@ pub struct ControllerElected {
     /// The election time in milliseconds since the Unix epoch.
     #[prost(int64, tag = "2")]
     pub elected_ms: i64,
+    /// The reason for the election, in complete sentences. Empty if it is unknown.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    #[prost(string, tag = "3")]
+    pub reason: String,
 }
 
 /// A record that sets the finalized level of a Kafka feature (KIP-584).
@@ -609,6 +615,8 @@ records! {
     SaltSecret(SaltSecret) = 77 v 1,
     DelegationToken(DelegationTokenRecord) = 78 v 1,
     RemoveDelegationToken(RemoveDelegationToken) = 79 v 1,
+    Timestamp(Timestamp) = 80 v 1,
+    Rebalance(Rebalance) = 81 v 1,
 }
 
 impl Record {

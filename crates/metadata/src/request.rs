@@ -354,6 +354,9 @@ pub struct Activate {
     pub host: String,
     /// The port at which other nodes connect to this node.
     pub port: u16,
+    /// The reason why the node was elected, or empty if it is unknown. This request is never sent to another node.
+    #[serde(skip)]
+    pub reason: String,
 }
 
 /// A request to join the metadata quorum, update a member's address, or become a voter. It is safe to retry.

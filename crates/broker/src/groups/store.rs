@@ -26,7 +26,7 @@ const MAX_LOGGED_MEMBERS: usize = 5;
 
 /// The next change of a group's state to write to the metadata log.
 enum GroupWrite {
-    Generation(GroupRecord),
+    Generation(StoreGroup),
     /// The accumulated changes of a consumer group, if any, and the requests that are waiting for them to become
     /// durable.
     Changes(Option<Box<StoreConsumerGroup>>, Vec<oneshot::Sender<Result<(), ErrorCode>>>),
@@ -39,7 +39,12 @@ impl LoadedGroupState {
         }
         let owner = self.charges.main_owner.to_string();
         if let Some(generation) = self.to_store.take() {
-            return Some(GroupWrite::Generation(GroupRecord { owner, ..generation }));
+            let reason = match &mut self.group {
+                AnyGroup::Classic(group) => group.take_rebalance_reason(),
+                AnyGroup::Consumer(_) => String::new(),
+            };
+            let group = GroupRecord { group_id: group_id.to_owned(), owner, ..generation };
+            return Some(GroupWrite::Generation(StoreGroup { group, reason }));
         }
         let changes = match &mut self.group {
             AnyGroup::Classic(_) => None,
@@ -97,9 +102,9 @@ async fn store_generation(
     groups: &Arc<Groups>,
     loaded: &Arc<LoadedGroup>,
     since: Offset,
-    stored: GroupRecord,
+    request: StoreGroup,
 ) -> Result<(), ErrorCode> {
-    let request = StoreGroup { group: GroupRecord { group_id: loaded.id.clone(), ..stored.clone() } };
+    let stored = request.group.clone();
     let result = write(groups, &loaded.id, since, Request::StoreGroup(request)).await;
     let mut state = loaded.state.lock();
     let mut out = Effects::default();
@@ -132,7 +137,7 @@ impl MembershipChange {
             classic.map(|member| &*member.member_id).chain(consumer.map(|member| &*member.member_id)).collect()
         };
         let change = match request {
-            Request::StoreGroup(StoreGroup { group }) => {
+            Request::StoreGroup(StoreGroup { group, .. }) => {
                 let mut absent = stored();
                 let joined = group.members.iter().filter(|member| !absent.remove(&*member.member_id));
                 let joined = joined.map(|member| format!("{}{}", member.client_id, member.client_host)).collect();

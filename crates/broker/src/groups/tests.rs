@@ -81,7 +81,7 @@ fn stored_group_id_that_no_response_can_contain_is_hidden_and_removed() {
     let (api, address) = (running.broker.api.clone(), running.broker.addresses()[0]);
     running.run(async move {
         let group = GroupRecord { group_id: "\u{fffd}".repeat(11_000), ..GroupRecord::default() };
-        assert_eq!(api.controller.store_group(StoreGroup { group }).await, Ok(Ok(())));
+        assert_eq!(api.controller.store_group(StoreGroup { group, reason: String::new() }).await, Ok(Ok(())));
         assert_eq!(TestBroker::send_request(address, ListGroupsRequest::default(), 0).await.groups, []);
         api.group.groups.expire_offsets(i64::MAX).await;
         assert_eq!(api.controller.image().group_count(), 0);

@@ -251,5 +251,6 @@ fn join() -> JoinRequest {
         protocols: vec![Protocol { name: "range".to_owned(), metadata: Default::default() }],
         requires_member_id: false,
         can_skip_assignment: false,
+        reason: String::new(),
     }
 }

@@ -309,6 +309,7 @@ pub(super) async fn open(
         directory_id: node.directory_id,
         host,
         port,
+        reason: String::new(),
     };
     let discovery_info = DiscoveryInfo { is_copy: opened.is_copy(), ..node.discovery_info(Some(&activate.cluster_id)) };
     let forward: Option<Arc<dyn Forward>> = Some(peers.clone());

@@ -4,8 +4,9 @@ use bytes::Bytes;
 use chronik_protocol::error::ErrorCode;
 
 use super::member::{Member, Protocol};
-use super::{ClassicGroup, ClassicResponse, ClassicState, Effects, Waiter};
+use super::{ClassicGroup, ClassicResponse, ClassicState, Effects, Waiter, subscription};
 use crate::memory::{Growth, member_bytes, protocol_bytes, string_bytes};
+use crate::reason::Change;
 
 /// Maximum number of pending member IDs per group. At the limit, the ID that expires first is dropped.
 const MAX_PENDING: usize = 1000;
@@ -33,6 +34,8 @@ pub struct JoinRequest {
     pub requires_member_id: bool,
     /// Whether the client supports `skip_assignment` in the response (KIP-814, v9+).
     pub can_skip_assignment: bool,
+    /// The client's reason for joining (KIP-800, v8+), or empty.
+    pub reason: String,
 }
 
 /// A JoinGroup response.
@@ -104,6 +107,7 @@ impl ClassicGroup {
         if let Err(error) = result {
             if error == ErrorCode::GroupMaxSizeReached && self.members.contains_key(&member_id) {
                 let members_before = self.members.len();
+                self.note_change(&member_id, Change::GroupIsFull, "");
                 self.remove_member(&member_id, out);
                 self.after_removal(now_ms, members_before, out);
             }
@@ -235,6 +239,12 @@ impl ClassicGroup {
                 out.respond(Some(waiter), ClassicResponse::Join(joined));
             }
             _ => {
+                // Every member rejoins during a rebalance, which is the effect of the rebalance and not its cause.
+                if self.state != ClassicState::PreparingRebalance {
+                    let is_subscribed = subscription::has_changed(&member.protocols, &join);
+                    let change = if is_subscribed { Change::Subscribed } else { Change::Rejoined };
+                    self.note_change(&member_id, change, &join.reason);
+                }
                 self.update_member(now_ms, join, waiter, out);
                 self.start_or_advance_rebalance(now_ms, out);
             }
@@ -243,6 +253,7 @@ impl ClassicGroup {
     }
 
     fn add_member(&mut self, now_ms: i64, join: JoinRequest, member_id: String, waiter: Waiter, out: &mut Effects) {
+        self.reason.add_member([&member_id, &join.client_id, &join.client_host], Change::Joined, &join.reason);
         if self.members.is_empty() {
             self.protocol_type = Some(join.protocol_type);
         }

@@ -3,14 +3,17 @@
 use chronik_protocol::error::ErrorCode;
 
 use super::{ClassicGroup, ClassicResponse, ClassicState, Effects, JoinResponse};
+use crate::reason::Change;
 
 /// A member listed in a LeaveGroup request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeavingMember {
     /// The member ID. May be empty if `instance_id` is set.
     pub member_id: String,
     /// The `group.instance.id`, if the member is static.
     pub instance_id: Option<String>,
+    /// The client's reason for leaving (KIP-800, v5+), or empty.
+    pub reason: String,
 }
 
 impl ClassicGroup {
@@ -28,6 +31,7 @@ impl ClassicGroup {
                     return Ok(());
                 }
                 let member_id = self.resolve_member_id(member)?;
+                self.note_change(&member_id, Change::leaving(member), &member.reason);
                 self.remove_member(&member_id, out);
                 Ok(())
             })

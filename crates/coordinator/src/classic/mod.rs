@@ -29,6 +29,7 @@ pub use migration::MigratingMember;
 pub use sync::{SyncRequest, SyncResponse};
 
 use crate::memory::member_bytes;
+use crate::reason::{Change, Reason};
 use member::Member;
 
 /// The protocol type of Kafka consumers. It is the only type whose subscriptions the coordinator parses.
@@ -129,6 +130,10 @@ pub struct ClassicGroup {
     replacements: Vec<Replacement>,
     /// The number of members added so far, used to record their join order.
     join_count: u64,
+    /// The changes since the last rebalance that produced a record to store.
+    pub(crate) reason: Reason,
+    /// The changes that led to the records in [`Effects::store`], until the caller takes them.
+    reason_to_store: Reason,
 }
 
 /// When the join phase of a rebalance ends.
@@ -185,6 +190,8 @@ impl ClassicGroup {
             storing: None,
             replacements: Vec::new(),
             join_count: 0,
+            reason: Reason::default(),
+            reason_to_store: Reason::default(),
         }
     }
 
@@ -379,6 +386,13 @@ impl ClassicGroup {
             ClassicState::Empty if generation < 0 => Ok(()),
             _ if generation < 0 && member_id.is_empty() && instance_id.is_none() => Ok(()),
             _ => self.check_member(member_id, instance_id, generation),
+        }
+    }
+
+    /// Adds a member's change to the reason for the rebalance. Does nothing if the member is not in the group.
+    fn note_change(&mut self, member_id: &str, change: Change, client_reason: &str) {
+        if let Some(member) = self.members.get(member_id) {
+            self.reason.add_member([member_id, &member.client_id, &member.client_host], change, client_reason);
         }
     }
 

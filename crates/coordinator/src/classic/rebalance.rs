@@ -6,6 +6,8 @@ use chronik_protocol::error::ErrorCode;
 
 use super::member::Member;
 use super::{ClassicGroup, ClassicResponse, ClassicState, Effects, JoinDeadline};
+use crate::MemberTimeout;
+use crate::reason::Change;
 
 /// Minimum extension of the join phase if the group has only static members and none of them has rejoined.
 const MIN_JOIN_EXTENSION_MS: i64 = 1000;
@@ -126,7 +128,10 @@ impl ClassicGroup {
     fn remove_absent(&mut self) {
         let absent = |member: &Member| member.awaiting_join.is_none() && member.instance_id.is_none();
         let leader_absent = self.leader.as_ref().and_then(|id| self.members.get(id)).is_none_or(absent);
-        self.members.retain(|_, member| !absent(member));
+        for (id, member) in self.members.extract_if(.., |_, member| absent(member)) {
+            let change = Change::TimedOut(MemberTimeout::Rebalance);
+            self.reason.add_member([&id, &member.client_id, &member.client_host], change, "");
+        }
         if leader_absent {
             self.leader = None;
         }
@@ -155,7 +160,7 @@ impl ClassicGroup {
         self.leader = None;
         self.sync_deadline = None;
         self.join_deadline = None;
-        out.store = Some(self.to_record());
+        self.store_rebalance(self.to_record(), out);
     }
 
     /// Selects the group's protocol. Each member votes for its most preferred protocol that all members support, and

@@ -9,6 +9,7 @@ use super::{
     ClassicGroup, ClassicResponse, ClassicState, Effects, JoinRequest, JoinResponse, ReplacedMember, Replacement,
     Waiter,
 };
+use crate::reason::Change;
 
 impl ClassicGroup {
     /// Replaces a static member's ID with `member_id` and fences the old ID. A `Stable` group does not rebalance unless
@@ -59,6 +60,7 @@ impl ClassicGroup {
         if let Some(member) = self.members.get_mut(&member_id) {
             member.await_join(now_ms, waiter);
         }
+        self.note_change(&member_id, Change::Restarted, &join.reason);
         self.start_or_advance_rebalance(now_ms, out);
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use chronik_metadata::record::{GroupMember, GroupRecord};
 
 use super::member::{Member, Protocol};
-use super::{ClassicGroup, ClassicSettings, ClassicState};
+use super::{ClassicGroup, ClassicSettings, ClassicState, Effects};
 
 impl ClassicGroup {
     /// Returns the metadata log record that stores this group and its members. The group ID and the timestamp are left
@@ -31,6 +31,18 @@ impl ClassicGroup {
             members: self.members_in_join_order().map(member).collect(),
             ..GroupRecord::default()
         }
+    }
+
+    /// Requests that the result of a rebalance be stored.
+    pub(super) fn store_rebalance(&mut self, record: GroupRecord, out: &mut Effects) {
+        self.reason_to_store.append(std::mem::take(&mut self.reason));
+        out.store = Some(record);
+    }
+
+    /// Returns the reason for the rebalances that have produced an [`Effects::store`] since the last call, or an empty
+    /// string if there were none. The caller stores it with the latest record.
+    pub fn take_rebalance_reason(&mut self) -> String {
+        std::mem::take(&mut self.reason_to_store).into_text()
     }
 
     /// Restores a group from its record. Every member gets a full session timeout starting at `now_ms`.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{CONSUMER, ClassicGroup};
+use super::{CONSUMER, ClassicGroup, JoinRequest, Protocol};
 
 /// Parses the topic names of a subscription, or returns `None` if it is malformed.
 ///
@@ -23,6 +23,13 @@ pub fn topics(subscription: &[u8]) -> Option<Vec<&str>> {
         rest = &name[len..];
     }
     Some(topics)
+}
+
+/// Returns whether a consumer subscribes to other topics in `join` than in its `former` protocols.
+pub(super) fn has_changed(former: &[Protocol], join: &JoinRequest) -> bool {
+    let [old, new] = [former, &join.protocols]
+        .map(|protocols| protocols.first().and_then(|first| topics(&first.metadata)).map(BTreeSet::from_iter));
+    join.protocol_type == CONSUMER && old != new
 }
 
 impl ClassicGroup {

@@ -105,7 +105,7 @@ impl ClassicGroup {
             member.assignment = assignments.get(&member.member_id).cloned().unwrap_or_default();
         }
         self.storing = Some(assignments);
-        out.store = Some(store);
+        self.store_rebalance(store, out);
     }
 
     /// Reports the result of writing a record from [`Effects::store`]. On success, completes the waiting requests. If
@@ -119,6 +119,7 @@ impl ClassicGroup {
         match (self.storing.take(), result) {
             (Some(assignments), Ok(())) => self.assign(now_ms, assignments, out),
             (Some(_), Err(error)) => {
+                self.reason.add("The coordinator could not store the previous assignment.");
                 self.drop_assignment(now_ms, error, out);
                 self.start_or_advance_rebalance(now_ms, out);
             }

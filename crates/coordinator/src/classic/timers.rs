@@ -2,6 +2,7 @@
 
 use super::{ClassicGroup, ClassicState, Effects, JoinDeadline};
 use crate::consumer::MemberTimeout;
+use crate::reason::Change;
 
 impl ClassicGroup {
     /// Returns when [`ClassicGroup::tick`] must be called next, or `None` if no timeout is running. Any other operation
@@ -36,6 +37,8 @@ impl ClassicGroup {
             expired.extend(self.members.iter().filter(|(_, member)| member.must_sync).map(|(id, _)| id.clone()));
         }
         for member_id in expired {
+            let deadline_ms = self.members.get(&member_id).and_then(|member| member.deadline_ms());
+            self.note_change(&member_id, Change::TimedOut(timeout(deadline_ms)), "");
             self.remove_member(&member_id, out);
         }
         self.after_removal(now_ms, members_before, out);

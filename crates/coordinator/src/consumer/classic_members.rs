@@ -10,6 +10,7 @@ use super::member::{Member, MemberState, Subscription};
 use super::{Assignment, AssignmentWithEpochs, BrokerView, ConsumerGroup, Migration};
 use crate::classic::{CONSUMER, JoinRequest, JoinResponse, LeavingMember, SyncRequest, SyncResponse};
 use crate::memory::{Growth, member_bytes, string_bytes};
+use crate::reason::Change;
 
 impl ConsumerGroup {
     /// Handles JoinGroup from a classic member. The caller must persist the group's changes before it sends the
@@ -46,6 +47,7 @@ impl ConsumerGroup {
         if join.requires_member_id && join.member_id.is_empty() && join.instance_id.is_none() {
             return Ok(JoinResponse::rejected(member_id, ErrorCode::MemberIdRequired));
         }
+        let is_new = before.is_none();
         let former = before.map(|member| member.subscription.clone()).unwrap_or_default();
         if let Some(former_id) = former_id {
             self.replace_static(&former_id, &member_id);
@@ -65,6 +67,9 @@ impl ConsumerGroup {
         };
         let assignor_changed = self.subscribe(view, &member_id, subscription);
         self.forget_unused_patterns();
+        if let Some(change) = Change::subscribing(is_new, changed, assignor_changed) {
+            self.note_change(&member_id, change, &join.reason);
+        }
         self.update_target(view, changed || assignor_changed);
         let owned = to_topic_ids(view, &parsed.owned);
         self.reconcile(view, &member_id, changed, Some(&owned));
@@ -205,6 +210,7 @@ impl ConsumerGroup {
             if !self.members.contains_key(&member_id) {
                 return Err(ErrorCode::UnknownMemberId);
             }
+            self.note_change(&member_id, Change::leaving(member), &member.reason);
             removed.push(member_id);
             Ok(())
         };

@@ -8,6 +8,7 @@ use chronik_protocol::error::ErrorCode;
 use super::member::{Member, Subscription, partitions};
 use super::{Assignment, AssignmentWithEpochs, BrokerView, ConsumerGroup, ConsumerGroupError};
 use crate::memory::{Growth, member_bytes};
+use crate::reason::Change;
 
 /// The member epoch in a request to join the group.
 pub const JOIN_EPOCH: i32 = 0;
@@ -160,6 +161,7 @@ impl ConsumerGroup {
             );
             return Err(ConsumerGroupError::new(ErrorCode::GroupMaxSizeReached, message));
         }
+        let is_new = before.is_none();
         let former = before.map(|member| member.subscription.clone()).unwrap_or_default();
         let subscription = updated(former.clone(), &request);
         // This is the last check that can reject the heartbeat. The group is modified only after it, so a rejected
@@ -183,6 +185,9 @@ impl ConsumerGroup {
         let assignor_changed = self.subscribe(view, &member_id, subscription);
         if subscription_changed {
             self.forget_unused_patterns();
+        }
+        if let Some(change) = Change::subscribing(is_new, subscription_changed, assignor_changed) {
+            self.note_change(&member_id, change, "");
         }
         self.update_target(view, subscription_changed || assignor_changed);
 

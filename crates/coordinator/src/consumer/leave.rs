@@ -5,6 +5,7 @@ use chronik_protocol::error::ErrorCode;
 use super::heartbeat::{STATIC_LEAVE_EPOCH, unknown_member};
 use super::member::{Member, MemberState};
 use super::{ConsumerGroup, ConsumerGroupError, Heartbeat, HeartbeatResult};
+use crate::reason::Change;
 
 impl ConsumerGroup {
     pub(super) fn leave(&mut self, request: &Heartbeat) -> Result<HeartbeatResult, ConsumerGroupError> {
@@ -30,6 +31,7 @@ impl ConsumerGroup {
         if request.member_epoch == STATIC_LEAVE_EPOCH {
             self.leave_temporarily(&member_id);
         } else {
+            self.note_change(&member_id, Change::Left, "");
             self.remove(std::slice::from_ref(&member_id));
         }
         Ok(HeartbeatResult {

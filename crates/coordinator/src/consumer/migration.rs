@@ -123,6 +123,8 @@ impl ConsumerGroup {
         // can still commit offsets before they rejoin.
         let mut group = ClassicGroup::from_downgrade(settings, view.now_ms, self.target_epoch, members, out);
         if member_left || self.state() != ConsumerState::Stable {
+            group.reason = self.dirty.reason.clone();
+            group.reason.add("The group changed to the classic protocol.");
             group.start_or_advance_rebalance(view.now_ms, out);
         }
         Some(group)

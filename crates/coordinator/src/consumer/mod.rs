@@ -40,6 +40,7 @@ pub use timers::MemberTimeout;
 pub use topics::{TopicInfo, Topics};
 
 use crate::memory::member_bytes;
+use crate::reason::{Change, Reason};
 use member::Member;
 use topics::Subscriptions;
 
@@ -159,6 +160,8 @@ struct DirtyState {
     epochs: bool,
     members: BTreeSet<String>,
     targets: BTreeSet<String>,
+    /// The changes that have bumped the group epoch.
+    reason: Reason,
 }
 
 impl ConsumerGroup {
@@ -236,6 +239,13 @@ impl ConsumerGroup {
     fn find_member(&self, member_id: &str, instance_id: Option<&str>) -> Option<(&String, &Member)> {
         let static_id = instance_id.and_then(|instance_id| self.static_members.get(instance_id));
         self.members.get_key_value(static_id.map_or(member_id, String::as_str))
+    }
+
+    /// Adds a member's change to the reason for the next group epoch. Does nothing if the member is not in the group.
+    fn note_change(&mut self, member_id: &str, change: Change, client_reason: &str) {
+        if let Some(member) = self.members.get(member_id) {
+            self.dirty.reason.add_member([member_id, &member.client_id, &member.client_host], change, client_reason);
+        }
     }
 
     fn bump_epoch(&mut self) {

@@ -46,6 +46,7 @@ impl ConsumerGroup {
             members: present.into_iter().filter_map(member).collect(),
             removed,
             targets: dirty.targets.into_iter().filter_map(target).collect(),
+            reason: dirty.reason.into_text(),
         })
     }
 

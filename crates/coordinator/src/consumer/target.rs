@@ -166,6 +166,7 @@ impl ConsumerGroup {
         self.subscriptions.merge(work.subscriptions, is_current);
         self.dirty.epochs |= work.have_topics_changed;
         if work.have_topics_changed && self.epoch == self.target_epoch {
+            self.dirty.reason.add("The subscribed topics or their partitions changed.");
             self.bump_epoch();
         }
         let target_epoch = if is_current { self.epoch } else { work.epoch };

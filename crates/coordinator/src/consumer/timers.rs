@@ -1,6 +1,7 @@
 //! Session and rebalance timeouts of consumer group members.
 
 use super::{BrokerView, ConsumerGroup};
+use crate::reason::Change;
 
 /// The timeout that caused a member to be removed from its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +38,9 @@ impl ConsumerGroup {
         let (member_ids, timeouts): (Vec<_>, Vec<_>) =
             self.members.iter().filter_map(|(id, member)| Some((id.clone(), timeout(member)?))).unzip();
         if !member_ids.is_empty() && !self.dead {
+            for (member_id, timeout) in member_ids.iter().zip(&timeouts) {
+                self.note_change(member_id, Change::TimedOut(*timeout), "");
+            }
             self.remove(&member_ids);
         }
         member_ids.into_iter().zip(timeouts).collect()

@@ -135,7 +135,7 @@ impl History {
             0 => self.classic_members[index].paused_until_ms = self.fixture.now_ms + self.rng.below(30_000) as i64,
             1 => {
                 let member_id = self.classic_members[index].client.member_id.clone();
-                let leaver = LeavingMember { member_id, instance_id: None };
+                let leaver = LeavingMember { member_id, ..LeavingMember::default() };
                 // The result of the request to leave is ignored, because the simulated client exits either way.
                 let _ = self.fixture.with(|group, _| group.leave_classic(&[leaver]));
                 self.fixture.store();

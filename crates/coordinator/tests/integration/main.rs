@@ -7,6 +7,7 @@ mod consumer_fixture;
 mod consumer_histories;
 mod migration;
 mod random_histories;
+mod reasons;
 mod transaction_fixture;
 mod transaction_histories;
 mod transactions;

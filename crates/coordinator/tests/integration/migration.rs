@@ -141,11 +141,12 @@ fn upgrade_during_rebalance_preserves_ownership() {
             protocols: vec![Protocol { name: "range".into(), metadata }],
             requires_member_id: false,
             can_skip_assignment: true,
+            reason: String::new(),
         };
         classic.join(0, join, String::new(), waiter, &mut Effects::default());
     }
     assert_eq!(classic.state(), ClassicState::CompletingRebalance);
-    classic.leave(0, &[LeavingMember { member_id: "b".into(), instance_id: None }], &mut Effects::default());
+    classic.leave(0, &[LeavingMember { member_id: "b".into(), ..LeavingMember::default() }], &mut Effects::default());
     upgrade(&mut fixture, &classic).expect("migration should be allowed");
     let mut c = Client::new("c", &["t"]);
     c.heartbeat(&mut fixture).expect("member should join");
@@ -267,7 +268,7 @@ fn classic_member_identity_is_validated() {
         Err(ErrorCode::UnknownMemberId),
         "a member ID with an unknown instance ID should be rejected"
     );
-    let leave = |id: &str| LeavingMember { member_id: id.to_owned(), instance_id: None };
+    let leave = |id: &str| LeavingMember { member_id: id.to_owned(), ..LeavingMember::default() };
     let left = fixture.with(|group, _| group.leave_classic(&[leave("a"), leave("x")]));
     assert_eq!(left, [Ok(()), Err(ErrorCode::UnknownMemberId)]);
 }
@@ -275,7 +276,7 @@ fn classic_member_identity_is_validated() {
 #[test]
 fn static_member_keeps_partitions_when_upgraded() {
     let (mut fixture, _, mut b, mut c) = mixed();
-    let leaving = LeavingMember { member_id: "a".into(), instance_id: None };
+    let leaving = LeavingMember { member_id: "a".into(), ..LeavingMember::default() };
     fixture
         .with(|group, _| group.leave_classic(&[leaving]))
         .pop()
@@ -328,7 +329,7 @@ fn static_member_downgrade_causes_no_rebalance() {
 fn downgrade_of_unstable_group_triggers_rebalance() {
     let (mut fixture, ..) = mixed();
     fixture.topics.put("t", 6);
-    let leaving = LeavingMember { member_id: "c".into(), instance_id: None };
+    let leaving = LeavingMember { member_id: "c".into(), ..LeavingMember::default() };
     fixture
         .with(|group, _| group.leave_classic(&[leaving]))
         .pop()

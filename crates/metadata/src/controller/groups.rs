@@ -6,25 +6,32 @@ use chronik_protocol::types::{PartitionId, PartitionKey};
 
 use super::EntryBuilder;
 use crate::error::GroupError;
+use crate::feature_level::Feature;
 use crate::image::{CommittedOffset, Group, group_bytes, offset_bytes};
 use crate::record::{
-    GroupRecord, OffsetCommit, PartitionOffset, Record, RemoveConsumerMembers, RemoveGroup, RemoveOffsets,
+    GroupRecord, OffsetCommit, PartitionOffset, Rebalance, Record, RemoveConsumerMembers, RemoveGroup, RemoveOffsets,
     TopicOffsets, TopicPartitions,
 };
 use crate::request::{CommitOffsets, DeleteOffsets, RemoveGroups, StoreConsumerGroup, StoreGroup};
 
+/// The maximum size in bytes of the reason for a rebalance. A group coordinator's reasons are shorter.
+const MAX_REASON_BYTES: usize = 4096;
+
 impl EntryBuilder<'_> {
     pub(super) fn store_group(&mut self, request: StoreGroup) -> Result<(), GroupError> {
-        let StoreGroup { mut group } = request;
+        let StoreGroup { mut group, reason } = request;
         self.check_group_limits(&group.group_id, 0)?;
         group.changed_ms = self.now_ms;
-        Ok(self.try_add(vec![Record::Group(group)])?)
+        let rebalance =
+            Rebalance { group_id: group.group_id.clone(), epoch: group.generation, is_classic: true, reason };
+        self.store_with_reason(vec![Record::Group(group)], rebalance)
     }
 
     pub(super) fn store_consumer_group(&mut self, request: StoreConsumerGroup) -> Result<(), GroupError> {
-        let StoreConsumerGroup { epochs, removed: member_ids, members, targets } = request;
+        let StoreConsumerGroup { epochs, removed: member_ids, members, targets, reason } = request;
         let group_id = epochs.group_id.clone();
         self.check_group_limits(&group_id, 0)?;
+        let rebalance = Rebalance { group_id: group_id.clone(), epoch: epochs.epoch, is_classic: false, reason };
         let stored = self.image.group(&group_id).and_then(|group| group.consumer.as_deref());
         let mut records = Vec::with_capacity(2 + members.len() + targets.len());
         if stored.is_none_or(|stored| *stored.epochs() != epochs) {
@@ -35,7 +42,18 @@ impl EntryBuilder<'_> {
         }
         records.extend(members.into_iter().map(Record::ConsumerMember));
         records.extend(targets.into_iter().map(Record::ConsumerTarget));
-        Ok(self.try_add(records)?)
+        self.store_with_reason(records, rebalance)
+    }
+
+    /// Adds a group's records and the reason for its rebalance, if it has one. The reason does not count toward the
+    /// size limit, so that it never makes a rebalance fail.
+    fn store_with_reason(&mut self, records: Vec<Record>, mut rebalance: Rebalance) -> Result<(), GroupError> {
+        self.try_add(records)?;
+        if !rebalance.reason.is_empty() && self.image.supports(Feature::ChangeReasons) {
+            rebalance.reason.truncate(rebalance.reason.floor_char_boundary(MAX_REASON_BYTES));
+            self.add_unchecked(vec![Record::Rebalance(rebalance)]);
+        }
+        Ok(())
     }
 
     /// Stores committed offsets. Offsets for topics that have been deleted in the meantime are dropped. `budget` is

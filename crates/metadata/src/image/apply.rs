@@ -11,8 +11,8 @@ use imbl::OrdMap;
 use super::partition::Partition;
 use super::{Broker, Configs, DRAIN_CONFIG, Image, RESOURCE_BROKER, RESOURCE_TOPIC, acl_record};
 use crate::record::{
-    AclRecord, ClusterCreated, Config, ControllerElected, FeatureLevel, FinalizedFeature, Id, PartitionChange,
-    PartitionRecord, ProducerIds, Record, RegisterBroker, RemoveTopic, SaltSecret, TopicRecord, UnregisterBroker,
+    AclRecord, ClusterCreated, Config, FeatureLevel, FinalizedFeature, Id, PartitionChange, PartitionRecord,
+    ProducerIds, Record, RegisterBroker, RemoveTopic, SaltSecret, TopicRecord, UnregisterBroker,
 };
 
 impl Image {
@@ -32,7 +32,7 @@ impl Image {
                 self.created_ms = r.created_ms;
             }
             Record::FeatureLevel(r) => self.set_feature_level(r.level),
-            Record::ControllerElected(r) => self.controller = Some((BrokerId(r.controller_id), r.elected_ms)),
+            Record::ControllerElected(r) => self.controller = Some(Arc::new(r.clone())),
             Record::FinalizedFeature(r) => drop(self.features.insert(r.name.as_str().into(), r.level)),
             Record::QuorumMember(r) if r.role == 0 => drop(self.quorum.remove(&r.member_id)),
             Record::QuorumMember(r) => drop(self.quorum.insert(r.member_id, Arc::new(r.clone()))),
@@ -77,6 +77,7 @@ impl Image {
             Record::Acl(r) => self.change_acl(r, |acls, acl| acls.insert(acl)),
             Record::RemoveAcl(r) => self.change_acl(r, |acls, acl| acls.remove(&acl)),
             Record::ProducerIds(r) => self.next_producer_id = self.next_producer_id.max(r.next_producer_id),
+            Record::Timestamp(_) | Record::Rebalance(_) => {}
         }
     }
 
@@ -241,8 +242,8 @@ impl Image {
         if self.feature_level != 0 {
             visit(&Record::FeatureLevel(FeatureLevel { level: self.feature_level }));
         }
-        if let Some((controller_id, elected_ms)) = self.controller {
-            visit(&Record::ControllerElected(ControllerElected { controller_id: controller_id.0, elected_ms }));
+        if let Some(election) = self.controller_election() {
+            visit(&Record::ControllerElected(election.clone()));
         }
         for (name, level) in &self.features {
             visit(&Record::FinalizedFeature(FinalizedFeature { name: name.as_ref().to_owned(), level: *level }));

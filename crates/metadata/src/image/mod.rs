@@ -54,7 +54,7 @@ pub use transactions::{
 
 use crate::features::{TRANSACTION_VERSION, feature};
 use crate::hash::Fnv128;
-use crate::record::{DelegationTokenRecord, Endpoint, QuorumMember};
+use crate::record::{ControllerElected, DelegationTokenRecord, Endpoint, QuorumMember};
 use groups::Groups;
 use load::BrokerLoads;
 pub(crate) use partition::Interner;
@@ -147,7 +147,7 @@ pub struct Image {
     cluster_id: Option<Arc<str>>,
     created_ms: i64,
     feature_level: u32,
-    controller: Option<(BrokerId, i64)>,
+    controller: Option<Arc<ControllerElected>>,
     /// The finalized feature levels recorded in the log, by feature name.
     features: OrdMap<Arc<str>, i32>,
     /// The members of the metadata quorum, keyed by the Raft ID that each was assigned when it joined (not its
@@ -238,7 +238,12 @@ impl Image {
     /// Returns the ID of the most recently activated controller, which is the leader of the metadata log's partition,
     /// `__meta-0`.
     pub fn controller(&self) -> Option<BrokerId> {
-        self.controller.map(|(id, _)| id)
+        self.controller_election().map(|election| BrokerId(election.controller_id))
+    }
+
+    /// Returns the time of the most recent controller election and the reason for it.
+    pub fn controller_election(&self) -> Option<&ControllerElected> {
+        self.controller.as_deref()
     }
 
     /// Returns the finalized level of a feature, or 0 if the feature is disabled or unknown.
@@ -348,7 +353,7 @@ impl Image {
         self.feature_level == before.feature_level
             && self.quorum.ptr_eq(&before.quorum)
             && self.shares_brokers(before)
-            && (self.controller, self.partitions_version) == (before.controller, before.partitions_version)
+            && (&self.controller, self.partitions_version) == (&before.controller, before.partitions_version)
     }
 
     /// Returns the topics whose configs differ from those in `before`, including new topics that have configs. The cost

@@ -19,6 +19,9 @@ pub struct WriteLimits {
 pub struct StoreGroup {
     /// The group generation to store. The controller overwrites its `changed_ms` timestamp.
     pub group: GroupRecord,
+    /// The reason for the rebalance that this request stores, or empty if it stores none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reason: String,
 }
 
 /// A request to persist changes to a consumer group atomically (KIP-848).
@@ -32,6 +35,9 @@ pub struct StoreConsumerGroup {
     pub members: Vec<ConsumerMember>,
     /// The new or changed target assignments.
     pub targets: Vec<ConsumerTarget>,
+    /// The reason for the rebalance that this request stores, or empty if it stores none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reason: String,
 }
 
 /// The offset to commit for one partition.

@@ -10,7 +10,7 @@ fn level() -> Record {
 }
 
 fn elected() -> Record {
-    Record::ControllerElected(ControllerElected { controller_id: 7, elected_ms: 300 })
+    Record::ControllerElected(ControllerElected { controller_id: 7, elected_ms: 300, reason: String::new() })
 }
 
 fn encode(records: &[Record]) -> Vec<u8> {

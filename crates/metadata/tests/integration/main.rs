@@ -23,5 +23,6 @@ mod scram;
 mod sessions;
 mod snapshots;
 mod system_topics;
+mod timeline;
 mod unclean_recovery;
 mod upgrades;

@@ -26,7 +26,10 @@ fn pinned() -> Vec<(Record, &'static str)> {
     vec![
         (Record::ClusterCreated(ClusterCreated { cluster_id: "abc".into(), created_ms: 5 }), "0001010a036162631005"),
         (Record::FeatureLevel(FeatureLevel { level: 1 }), "0002010801"),
-        (Record::ControllerElected(ControllerElected { controller_id: 7, elected_ms: 300 }), "000301080710ac02"),
+        (
+            Record::ControllerElected(ControllerElected { controller_id: 7, elected_ms: 300, reason: String::new() }),
+            "000301080710ac02",
+        ),
         (
             Record::FinalizedFeature(FinalizedFeature { name: "group.version".into(), level: 1 }),
             "0004010a0d67726f75702e76657273696f6e1001",
@@ -333,6 +336,11 @@ fn pinned() -> Vec<(Record, &'static str)> {
             "004e010a017412016f1a01712201722801300238034201044a021001",
         ),
         (Record::RemoveDelegationToken(RemoveDelegationToken { token_id: "t".into() }), "004f010a0174"),
+        (Record::Timestamp(Timestamp { time_ms: 300 }), "00500108ac02"),
+        (
+            Record::Rebalance(Rebalance { group_id: "g".into(), epoch: 2, is_classic: true, reason: "r".into() }),
+            "0051010a016710021801220172",
+        ),
     ]
 }
 
@@ -441,9 +449,13 @@ fn malformed_input_never_panics() {
 }
 
 #[test]
-fn group_owners_have_pinned_encodings() {
+fn group_owners_and_election_reasons_have_pinned_encodings() {
     let owner = || "o".to_owned();
     let records = [
+        (
+            Record::ControllerElected(ControllerElected { reason: "r".into(), ..Default::default() }),
+            [0, 3, 1, 0x1a, 1, b'r'],
+        ),
         (Record::Group(GroupRecord { owner: owner(), ..GroupRecord::default() }), [0, 50, 1, 0x42, 1, b'o']),
         (Record::OffsetCommit(OffsetCommit { owner: owner(), ..OffsetCommit::default() }), [0, 52, 1, 0x1a, 1, b'o']),
         (

@@ -95,7 +95,7 @@ fn node_that_is_too_old_cannot_register() {
 fn records_at_level_1_have_no_owner_and_no_removal_bound() {
     let mut controller = old_cluster();
     let group = GroupRecord { group_id: "g".to_owned(), owner: "User:a".to_owned(), ..GroupRecord::default() };
-    let records = controller.handle(1, Request::StoreGroup(StoreGroup { group })).records;
+    let records = controller.handle(1, Request::StoreGroup(StoreGroup { group, reason: String::new() })).records;
     assert!(matches!(&records[..], [Record::Group(group)] if group.owner.is_empty()), "{records:?}");
     let partitions =
         vec![Reassignment { topic: "t".to_owned(), partition: PartitionId(0), replicas: Some(vec![BrokerId(2)]) }];

@@ -24,6 +24,7 @@ use chronik_metadata::request::{
     Request, Response, SetConfigs, SetConfigsResult, StoreConsumerGroup, StoreGroup, TransactionResult, Transactions,
     UnregisterBroker, UpdateFeatures,
 };
+use chronik_metadata::timeline::Timeline;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_storage::LogReader;
@@ -346,6 +347,11 @@ impl ControllerHandle {
     /// Returns the latest committed metadata image without locking or waiting.
     pub fn image(&self) -> Arc<Image> {
         self.log.image()
+    }
+
+    /// Returns the recent metadata changes. Holding the result does not delay later changes.
+    pub fn timeline(&self) -> Arc<Timeline> {
+        self.log.timeline()
     }
 
     /// Returns a receiver that is updated whenever a new metadata image is published.

@@ -188,7 +188,7 @@ impl ControllerLoop {
     /// Runs the active controller for the leader's epoch.
     async fn run_active(&mut self, leader: LeaderInfo) -> StateExit {
         let mut term = ActiveController::new(self.env.clone(), Arc::clone(&self.log), leader.epoch, &self.options);
-        let activation = term.activate(self.activate.clone()).await;
+        let activation = term.activate(Activate { reason: self.log.election_reason(), ..self.activate.clone() }).await;
         let is_active = activation.is_ok();
         // Activation is retried only if writing the controller's first log entry failed: the write may succeed later,
         // and no other node will take over. A rejection, such as for a wrong cluster ID, would only recur.

@@ -17,10 +17,10 @@ use chronik_env::net::BoxFuture;
 use chronik_metadata::cluster_time::{ClockReport, ClockReports, ClusterTime};
 use chronik_metadata::controller::{Controller, Decision, TickResult};
 use chronik_metadata::feature_level::{Feature, FeatureLevelError};
-use chronik_metadata::record::QuorumMember;
+use chronik_metadata::record::{QuorumMember, Timestamp};
 use chronik_metadata::request::{Activate, BrokerHeartbeat};
 use chronik_metadata::request::{InitProducer, TransactionOperation, Transactions};
-use chronik_metadata::{Image, Record, Request, Response, entry};
+use chronik_metadata::{Image, Record, Request, Response, entry, timeline};
 use chronik_protocol::types::{LeaderEpoch, Offset, PartitionKey};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -204,7 +204,11 @@ impl ActiveController {
         }
     }
 
-    fn push(&mut self, records: Vec<Record>) {
+    fn push(&mut self, mut records: Vec<Record>) {
+        // The committed level decides, because the entry that raises the level must not depend on the new one.
+        if timeline::needs_timestamp(&records) && self.log.image().supports(Feature::ChangeReasons) {
+            records.push(Record::Timestamp(Timestamp { time_ms: self.env.clock.wall_ms() }));
+        }
         for record in &records {
             if let Record::EndTransaction(end) = record {
                 let metrics = self.log.metrics();

@@ -11,6 +11,7 @@ use chronik_env::net::BoxFuture;
 use chronik_metadata::image::Fingerprint;
 #[cfg(doc)]
 use chronik_metadata::record::QuorumMember;
+use chronik_metadata::timeline::Timeline;
 use chronik_metadata::{Image, Record};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_storage::LogReader;
@@ -204,6 +205,12 @@ pub trait MetadataLog: Send + Sync + 'static {
     fn fingerprint(&self) -> Option<Fingerprint> {
         None
     }
+
+    /// Returns the events of the recently committed entries, which include those of the current image.
+    fn timeline(&self) -> Arc<Timeline>;
+
+    /// Returns the reason why this node last became the leader, or an empty string if it is unknown.
+    fn election_reason(&self) -> String;
 
     /// Marks the log as failed, so that this node stops participating in the quorum as it would after a disk failure.
     /// Used when the local metadata has diverged or the node has been removed. A standalone node ignores the call.

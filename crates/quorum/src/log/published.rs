@@ -6,8 +6,10 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use chronik_metadata::Image;
 use chronik_metadata::image::Fingerprint;
+use chronik_metadata::timeline::{Event, Timeline};
 use chronik_protocol::types::Offset;
 use chronik_storage::LogReader;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::log::local::LogLocation;
@@ -28,6 +30,10 @@ pub(crate) struct PublishedState {
     progress: ArcSwap<Vec<MemberProgress>>,
     /// The offset and hash of a recent metadata image; see [`crate::MetadataLog::fingerprint`].
     fingerprint: ArcSwapOption<Fingerprint>,
+    /// The recent events. They are copied on write only while a reader holds them.
+    timeline: Mutex<Arc<Timeline>>,
+    /// See [`crate::MetadataLog::election_reason`].
+    pub election_reason: Mutex<String>,
     failed: AtomicBool,
     lost_log_end: OnceLock<Offset>,
     /// The lowest number of free bytes seen when a write failed on a full disk, or `u64::MAX` if no write has.
@@ -37,7 +43,7 @@ pub(crate) struct PublishedState {
 }
 
 impl PublishedState {
-    pub fn new(leader: LeaderInfo, image: Arc<Image>, reader: LogReader) -> Self {
+    pub fn new(leader: LeaderInfo, image: Arc<Image>, timeline: Timeline, reader: LogReader) -> Self {
         let metrics = QuorumMetrics::default();
         metrics.record_leader(leader.controller, leader.epoch);
         PublishedState {
@@ -47,6 +53,8 @@ impl PublishedState {
             images: watch::Sender::new(image),
             progress: ArcSwap::default(),
             fingerprint: ArcSwapOption::empty(),
+            timeline: Mutex::new(Arc::new(timeline)),
+            election_reason: Mutex::default(),
             failed: AtomicBool::new(false),
             lost_log_end: OnceLock::new(),
             disk_full_free_bytes: AtomicU64::new(u64::MAX),
@@ -83,6 +91,17 @@ impl PublishedState {
             !image.shares_cluster_state(&before)
         });
         self.images.send_replace(image);
+    }
+
+    pub fn timeline(&self) -> Arc<Timeline> {
+        Arc::clone(&self.timeline.lock())
+    }
+
+    /// Adds the events of committed entries to the timeline. Call this before their image is published.
+    pub fn add_events(&self, events: Vec<Event>) {
+        if !events.is_empty() {
+            Arc::make_mut(&mut self.timeline.lock()).extend(events);
+        }
     }
 
     /// Publishes the current leader and returns the previous one.

@@ -42,6 +42,24 @@ async fn created_topic_is_visible_immediately_and_after_crash() {
     );
 }
 
+#[tokio::test]
+async fn timeline_is_replayed_after_a_crash() {
+    let disk = new_disk(1);
+    let handle = start(&disk).await;
+    with_timeout(handle.create_topics(create_request("t"))).await.expect("the controller responds");
+    let before = handle.timeline();
+    disk.crash(CrashMode::KeepNone);
+    let after = start_in_cluster(&disk, "cluster", ControllerOptions::default()).await.expect("it starts").timeline();
+    assert!(after.newest_first().skip(1).eq(before.newest_first()));
+    let expected = [
+        "Node 1 became the controller. The node started as a standalone node.",
+        "Topic t was created with 1 partition and replication factor 1.",
+        "Node 1 registered.",
+        "Node 1 became the controller. The node created the cluster.",
+    ];
+    assert_eq!(after.newest_first().map(|event| &event.message).collect::<Vec<_>>(), expected);
+}
+
 /// Each request becomes one metadata log entry, and concurrent requests share an fsync.
 #[tokio::test]
 async fn concurrent_requests_succeed_and_share_fsyncs() {

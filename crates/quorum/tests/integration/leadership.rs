@@ -9,6 +9,7 @@ use chronik_env::net::BoxFuture;
 use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::record::ControllerElected;
 use chronik_metadata::request::{Activate, CreateTopicResult, RegisterBroker};
+use chronik_metadata::timeline::Timeline;
 use chronik_metadata::{Image, Record, Request, Response};
 use chronik_protocol::rng::Rng;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
@@ -71,6 +72,14 @@ impl MetadataLog for MockLog {
 
     fn transfer(&self, _to: BrokerId) -> BoxFuture<'static, Result<(), TransferError>> {
         Box::pin(async { Err(TransferError::NotLeader) })
+    }
+
+    fn timeline(&self) -> Arc<Timeline> {
+        Arc::default()
+    }
+
+    fn election_reason(&self) -> String {
+        String::new()
     }
 
     fn mark_failed(&self, reason: String) {
@@ -179,7 +188,7 @@ impl MockLog {
         if !announce_first {
             resign();
         }
-        let elected = ControllerElected { controller_id: 2, elected_ms: 0 };
+        let elected = ControllerElected { controller_id: 2, elected_ms: 0, reason: String::new() };
         let number = 1_000 + epoch.0 as u64;
         self.append(epoch, &[vec![Record::ControllerElected(elected)], topic_records(number)]);
         self.publish_expected();

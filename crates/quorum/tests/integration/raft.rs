@@ -279,7 +279,10 @@ impl TestCluster {
 
 fn group(name: &str) -> StoreGroup {
     let members = vec![GroupMember { member_id: "m".to_owned(), ..GroupMember::default() }];
-    StoreGroup { group: GroupRecord { group_id: name.to_owned(), generation: 1, members, ..GroupRecord::default() } }
+    StoreGroup {
+        group: GroupRecord { group_id: name.to_owned(), generation: 1, members, ..GroupRecord::default() },
+        reason: String::new(),
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -472,6 +475,8 @@ async fn forced_recovery_makes_survivor_the_only_voter() {
     let first = cluster.running.lock()[&1].controller.clone();
     assert_eq!(with_timeout(first.store_group(group("beside"))).await, Ok(Ok(())));
     assert_eq!(first.controller(), Some(BrokerId(1)));
+    let reason = first.image().controller_election().map(|election| election.reason.clone());
+    assert_eq!(reason.as_deref(), Some("An operator recovered the metadata quorum by force from this node."));
     names.insert("beside".to_owned());
 
     [2, 3].into_iter().for_each(|id| cluster.crash(id, CrashMode::KeepNone));

@@ -71,7 +71,9 @@ impl CommittedLog {
         let mut image = before.clone();
         image.apply(entry.offset, entry.epoch, &entry.records);
         let mut violations = check_voter_change(&before, &image);
-        let too_new = entry.records.iter().filter(|record| !before.supports(record.feature()));
+        // The first entry sets the feature level for its own records.
+        let allowed = if before.feature_level() == 0 { &image } else { &before };
+        let too_new = entry.records.iter().filter(|record| !allowed.supports(record.feature()));
         violations.extend(too_new.map(|record| format!("M14: the feature level does not allow {record:?}")));
         self.0.insert(entry.offset, image);
         violations

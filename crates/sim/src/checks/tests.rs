@@ -26,7 +26,7 @@ const OTHER: &str = "broker-2";
 /// Returns a valid metadata log as (epoch, records) entries.
 fn log() -> Vec<(i32, Vec<Record>)> {
     let created = ClusterCreated { cluster_id: "cluster".into(), created_ms: 1 };
-    let elected = |controller_id| ControllerElected { controller_id, elected_ms: 1 };
+    let elected = |controller_id| ControllerElected { controller_id, elected_ms: 1, reason: String::new() };
     vec![
         (1, vec![Record::ClusterCreated(created), Record::ControllerElected(elected(1))]),
         (1, vec![register(1, 1)]),
@@ -171,7 +171,13 @@ fn check_leader_with_prefix(log: &[(i32, Vec<Record>)], applied: usize, epoch: i
 fn check_uncommitted_entry() -> Vec<String> {
     let mut checker = checker_with_log(&log());
     let mut own = log();
-    own[4] = (2, vec![Record::ControllerElected(ControllerElected { controller_id: 2, elected_ms: 1 }), config("101")]);
+    own[4] = (
+        2,
+        vec![
+            Record::ControllerElected(ControllerElected { controller_id: 2, elected_ms: 1, reason: String::new() }),
+            config("101"),
+        ],
+    );
     let images = images(&own);
     images[..4].iter().for_each(|image| assert_eq!(checker.observe(NODE, 1, image), [""; 0]));
     assert_eq!(checker.observe_leader(NODE, LeaderEpoch(1)), [""; 0]);
@@ -250,7 +256,7 @@ fn check_group(inject: impl Fn(&mut GroupHistory) -> Result<(), String>) -> Vec<
 #[rustfmt::skip]
 fn injected_violations() -> Vec<(&'static str, Vec<String>)> {
     let good = [(0, 0), (1, 1)];
-    let elected = |controller_id| Record::ControllerElected(ControllerElected { controller_id, elected_ms: 1 });
+    let elected = |controller_id| Record::ControllerElected(ControllerElected { controller_id, ..Default::default() });
     let brokers = |ids: &[i32]| Some(BrokerList { ids: ids.to_vec() });
     let swapped = |records: &mut RecordChecker| records.record_ack(record_id(0), (0, 1)).and(records.record_ack(record_id(1), (0, 0)));
     let backwards: Vec<_> = images(&log()).into_iter().rev().collect();

@@ -55,6 +55,7 @@ fn to_join(cx: &Context<'_>, request: JoinGroupRequest) -> JoinRequest {
         protocols: copy_protocols(request.protocols),
         requires_member_id: version >= FIRST_WITH_MEMBER_ID,
         can_skip_assignment: version >= FIRST_WITH_SKIP_ASSIGNMENT,
+        reason: owned(request.reason).unwrap_or_default(),
     }
 }
 

@@ -25,7 +25,7 @@ async fn handle(cx: &Context<'_>, request: LeaveGroupRequest) -> LeaveGroupRespo
         return LeaveGroupResponse::default().with_error_code(ErrorCode::InvalidGroupId.code());
     }
     if cx.version() < FIRST_BATCHED {
-        let member = LeavingMember { member_id: request.member_id.to_string(), instance_id: None };
+        let member = LeavingMember { member_id: request.member_id.to_string(), ..LeavingMember::default() };
         let result = cx.broker.groups.leave(&request.group_id, &[member]).await.pop().unwrap_or(Ok(()));
         return LeaveGroupResponse::default().with_error_code(code(result));
     }
@@ -35,6 +35,7 @@ async fn handle(cx: &Context<'_>, request: LeaveGroupRequest) -> LeaveGroupRespo
         .map(|member| LeavingMember {
             member_id: member.member_id.to_string(),
             instance_id: owned(member.group_instance_id),
+            reason: owned(member.reason).unwrap_or_default(),
         })
         .collect();
     let results = cx.broker.groups.leave(&request.group_id, &leaving).await;

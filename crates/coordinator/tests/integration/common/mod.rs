@@ -32,6 +32,7 @@ pub fn join(member_id: &str) -> JoinRequest {
         protocols: protocols(&["range"]),
         requires_member_id: false,
         can_skip_assignment: true,
+        reason: String::new(),
     }
 }
 
@@ -158,6 +159,7 @@ impl ClassicFixture {
             .map(|(id, instance)| LeavingMember {
                 member_id: (*id).to_owned(),
                 instance_id: instance.map(str::to_owned),
+                reason: String::new(),
             })
             .collect();
         let results = self.group.leave(self.now_ms, &leaving, &mut out);

@@ -40,6 +40,7 @@ impl ClassicClient {
             protocols: vec![Protocol { name: "range".into(), metadata }],
             requires_member_id: false,
             can_skip_assignment: true,
+            reason: String::new(),
         }
     }
 

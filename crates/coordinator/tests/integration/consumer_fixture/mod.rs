@@ -92,6 +92,8 @@ pub struct ConsumerFixture {
     /// The number of writes to storage.
     pub writes: u32,
     pub restarts: u32,
+    /// The stored reasons for rebalances, oldest first.
+    pub reasons: Vec<String>,
     ids: u32,
 }
 
@@ -110,6 +112,7 @@ impl ConsumerFixture {
             disk: Image::default(),
             writes: 0,
             restarts: 0,
+            reasons: Vec::new(),
             ids: 0,
         }
     }
@@ -150,7 +153,10 @@ impl ConsumerFixture {
     pub fn store(&mut self) {
         let Some(changes) = self.group.take_changes(GROUP) else { return };
         self.writes += 1;
-        let StoreConsumerGroup { epochs, removed, members, targets } = changes;
+        let StoreConsumerGroup { epochs, removed, members, targets, reason } = changes;
+        let stored_epoch = self.stored().epochs().epoch;
+        assert!(reason.is_empty() || epochs.epoch > stored_epoch, "only a new group epoch has a reason: {reason}");
+        self.reasons.extend(Some(reason).filter(|reason| !reason.is_empty()));
         let mut records = vec![Record::ConsumerGroup(epochs)];
         records.push(Record::RemoveConsumerMembers(RemoveConsumerMembers {
             group_id: GROUP.to_owned(),

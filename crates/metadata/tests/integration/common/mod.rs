@@ -329,6 +329,7 @@ pub fn store_group(group_id: String, generation: i32) -> Request {
     let members = vec![member];
     Request::StoreGroup(StoreGroup {
         group: GroupRecord { group_id, generation, protocol, members, ..GroupRecord::default() },
+        reason: "A member joined.".to_owned(),
     })
 }
 
@@ -351,6 +352,7 @@ fn store_consumer_group(rng: &mut Rng, topic_id: Uuid) -> Request {
         removed: (0..rng.below(2)).map(|_| member_id(rng)).collect(),
         members: vec![member],
         targets: vec![target],
+        reason: String::new(),
     })
 }
 

@@ -24,6 +24,7 @@ use chronik_env::net::BoxFuture;
 use chronik_metadata::Image;
 use chronik_metadata::image::Fingerprint;
 use chronik_metadata::snapshot::SnapshotError;
+use chronik_metadata::timeline::Timeline;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use chronik_storage::{LastShutdown, LogReader};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -399,6 +400,14 @@ impl MetadataLog for LocalLog {
 
     fn fingerprint(&self) -> Option<Fingerprint> {
         self.published.fingerprint()
+    }
+
+    fn timeline(&self) -> Arc<Timeline> {
+        self.published.timeline()
+    }
+
+    fn election_reason(&self) -> String {
+        self.published.election_reason.lock().clone()
     }
 
     fn mark_failed(&self, reason: String) {

@@ -151,7 +151,7 @@ impl OpenedLog {
     pub fn uncommitted_image(&self) -> Result<Image, OpenError> {
         let (mut image, committed) = (self.image().clone(), self.image().offset());
         let entries = self.recovered.restored.iter().flat_map(|restored| &restored.entries);
-        disk::apply(&self.location, &mut image, entries.filter(|entry| entry.offset > committed))?;
+        disk::apply(&self.location, &mut image, entries.filter(|entry| entry.offset > committed), |_, _, _| ())?;
         Ok(image)
     }
 
@@ -219,11 +219,12 @@ impl OpenedLog {
     /// `peers` as its transport, once it records a quorum.
     pub fn run_standalone(self, node_id: BrokerId, peers: Arc<dyn Peers>) -> Arc<LocalLog> {
         let OpenedLog { env, location, state_file, options, recovered } = self;
-        let RecoveredLog { mut log, image, since_snapshot, .. } = recovered;
+        let RecoveredLog { mut log, image, timeline, since_snapshot, .. } = recovered;
         let epoch = image.epoch().max(log.latest_epoch()).max(LeaderEpoch(0)).saturating_add(1);
         log.assign_epoch(epoch);
         let leader = LeaderInfo { controller: Some(node_id), epoch, is_active_leader: true };
-        let published = Arc::new(PublishedState::new(leader, Arc::new(image), log.reader()));
+        let published = Arc::new(PublishedState::new(leader, Arc::new(image), timeline, log.reader()));
+        *published.election_reason.lock() = "The node started as a standalone node.".to_owned();
         let (commands, mut inbox) = mpsc::channel(MAX_QUEUED_INPUTS);
         let (tasks, handle) = (Arc::clone(&env.tasks), LocalLog { published: Arc::clone(&published), commands });
         let cx = LogContext { env, location, state_file, options, published, since_snapshot, snapshot: None };
@@ -251,11 +252,11 @@ impl OpenedLog {
         // Without the `quorum-state` file, a restart would treat uncommitted entries from the leader as committed.
         self.persist_quorum_state().await?;
         let OpenedLog { env, location, state_file, options, recovered } = self;
-        let RecoveredLog { log, image, since_snapshot, restored, .. } = recovered;
+        let RecoveredLog { log, image, timeline, since_snapshot, restored, .. } = recovered;
         state_file.set_member_id(member);
         let restored = restored.unwrap_or_else(|| disk::fully_committed_state(&image, log.latest_epoch()));
         let leader = LeaderInfo { controller: None, epoch: restored.vote.epoch, is_active_leader: false };
-        let published = Arc::new(PublishedState::new(leader, Arc::new(image), log.reader()));
+        let published = Arc::new(PublishedState::new(leader, Arc::new(image), timeline, log.reader()));
         let (commands, inbox) = mpsc::channel(MAX_QUEUED_INPUTS);
         let (tasks, handle) = (Arc::clone(&env.tasks), LocalLog { published: Arc::clone(&published), commands });
         let cx = LogContext { env, location, state_file, options, published, since_snapshot, snapshot: None };

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use chronik_consensus::RestoredState;
 use chronik_env::block::BlockPool;
 use chronik_env::fs::read_file;
+use chronik_metadata::timeline::Timeline;
 use chronik_metadata::{Image, entry};
 use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::types::Offset;
@@ -24,6 +25,8 @@ pub(crate) struct RecoveredLog {
     pub log: Log,
     /// The metadata image of all entries that are known to be committed.
     pub image: Image,
+    /// The events of the entries that were replayed to build `image`.
+    pub timeline: Timeline,
     pub since_snapshot: SinceSnapshot,
     pub recovery: RecoveryReport,
     /// The initial Raft state. `None` if the node was standalone, in which case every entry is committed.
@@ -41,9 +44,9 @@ pub(super) fn open(location: &LogLocation, options: &LocalOptions, now_ms: i64) 
     let mut image = snapshots::load_latest(location)?.unwrap_or_default();
     let snapshot_end = image.offset() + 1;
     let (log, recovery) = open_checked(location, options, snapshot_end, false, now_ms)?;
-    let mut has_legacy_entries = false;
+    let (mut has_legacy_entries, mut timeline) = (false, Timeline::default());
     let mut since_snapshot = read_batches(location, &log, snapshot_end, &mut |batch, expected| {
-        has_legacy_entries |= apply(&mut image, batch, expected)?;
+        has_legacy_entries |= apply(&mut image, &mut timeline, batch, expected, log.log_end_offset())?;
         Ok(())
     })?;
     if has_legacy_entries {
@@ -52,7 +55,7 @@ pub(super) fn open(location: &LogLocation, options: &LocalOptions, now_ms: i64) 
         since_snapshot.entries =
             since_snapshot.entries.max(options.snapshot_entries.saturating_mul(MAX_SNAPSHOT_SCALE));
     }
-    Ok(RecoveredLog { log, image, since_snapshot, recovery, restored: None })
+    Ok(RecoveredLog { log, image, timeline, since_snapshot, recovery, restored: None })
 }
 
 /// Opens the log and checks that it continues from `snapshot_end`. Fails if flushed data is missing or corrupt.
@@ -211,7 +214,13 @@ pub(crate) fn read_batches(
 
 /// Applies a batch that must start at offset `expected`. Returns whether any of its entries uses the encoding of the
 /// old data directory format 1, which stores a single metadata record at each offset.
-fn apply(image: &mut Image, batch: &VerifiedBatch, expected: Offset) -> Result<bool, BatchError> {
+fn apply(
+    image: &mut Image,
+    timeline: &mut Timeline,
+    batch: &VerifiedBatch,
+    expected: Offset,
+    log_end: Offset,
+) -> Result<bool, BatchError> {
     batch.check_position(expected, image.epoch())?;
     let epoch = batch.header.partition_leader_epoch;
     let values = batch.values()?;
@@ -220,6 +229,7 @@ fn apply(image: &mut Image, batch: &VerifiedBatch, expected: Offset) -> Result<b
     }
     for &(offset, ref value) in &values {
         let records = entry::decode(value).map_err(|error| BatchError::Entry { offset, error })?;
+        timeline.replay(image, offset, batch.header.max_timestamp, &records, log_end);
         image.apply(offset, epoch, &records);
     }
     Ok(values.iter().any(|(_, value)| entry::is_bare_record(value)))

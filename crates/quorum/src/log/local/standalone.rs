@@ -9,7 +9,7 @@ use bytes::Bytes;
 use chronik_consensus::{MemberId, RestoredState};
 use chronik_env::fs::is_disk_full;
 use chronik_env::task::{Pool, blocking_on};
-use chronik_metadata::{Image, Record, entry};
+use chronik_metadata::{Image, Record, entry, timeline};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::types::{BrokerId, LeaderEpoch};
 use chronik_storage::{AppendError, Log};
@@ -210,12 +210,14 @@ impl StandaloneWriter {
         self.cx.published.metrics().appended_entries.fetch_add(committed as u64, Ordering::Relaxed);
         self.cx.since_snapshot.entries += committed as u64;
         self.cx.since_snapshot.bytes += bytes;
+        let (before, now_ms) = (self.cx.published.image(), self.cx.env.clock.wall_ms());
+        self.cx.published.add_events(timeline::proposal_events(&before, now_ms, &proposal.entries[..committed]));
         let image = if committed == proposal.entries.len() {
             proposal.image
         } else {
             // The precomputed metadata image includes the entries that failed, so a new image is built from the
             // committed ones.
-            let mut image = Image::clone(&self.cx.published.image());
+            let mut image = Image::clone(&before);
             for (offset, records) in proposal.base_offset().onward().zip(&proposal.entries[..committed]) {
                 image.apply(offset, proposal.epoch, records);
             }

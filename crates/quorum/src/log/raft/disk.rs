@@ -7,9 +7,10 @@ use bytes::Bytes;
 use chronik_consensus::{LogEntry, MemberChange, MemberId, RestoredState, Role, Snapshot, Vote, WriteBatch};
 use chronik_env::fs::{is_disk_full, is_resource_exhausted};
 use chronik_metadata::record::QuorumMember;
+use chronik_metadata::timeline::Timeline;
 use chronik_metadata::{Image, Record, entry};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
-use chronik_protocol::types::LeaderEpoch;
+use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::{AppendError, ChangeError, Log};
 
 use super::quorum_state::{QuorumState, QuorumStateFile};
@@ -96,12 +97,14 @@ pub(crate) fn open(
     let (log, recovery) = replay::open_checked(location, options, log_start, state.log_end > 0, now_ms)?;
     let end = log.log_end_offset();
     let (mut entries, mut last_epoch) = (Vec::<LogEntry>::new(), prev_epoch);
+    let mut received_ms = Vec::new();
     let mut since_snapshot = replay::read_batches(location, &log, log_start, &mut |batch, expected| {
         batch.check_position(expected, last_epoch)?;
         batch.check_position_header()?;
         last_epoch = batch.header.partition_leader_epoch;
         for (offset, value) in batch.values()? {
             entries.push(LogEntry { offset, epoch: last_epoch, value: to_engine_value(value) });
+            received_ms.push(batch.header.max_timestamp);
         }
         Ok(())
     })?;
@@ -115,23 +118,30 @@ pub(crate) fn open(
     if (!entries.is_empty() && last_epoch > vote.epoch) || log.latest_epoch() > last_epoch {
         return Err(OpenError::InvalidEpoch { dir: location.dir.clone(), epoch: last_epoch.max(log.latest_epoch()) });
     }
-    apply(location, &mut image, entries.iter().take_while(|entry| entry.offset < vote.commit_end))?;
+    let (mut timeline, mut received_ms) = (Timeline::default(), received_ms.into_iter());
+    let committed = entries.iter().take_while(|entry| entry.offset < vote.commit_end);
+    apply(location, &mut image, committed, |before, offset, records| {
+        timeline.replay(before, offset, received_ms.next().unwrap_or(now_ms), records, vote.commit_end);
+    })?;
     since_snapshot.entries = (image.offset() + 1 - log_start) as u64;
     let (applied, members) = (image.offset(), members(&image));
     let restored = Some(RestoredState { vote, applied, members, log_start, prev_epoch, entries });
-    Ok(RecoveredLog { log, image, since_snapshot, recovery, restored })
+    Ok(RecoveredLog { log, image, timeline, since_snapshot, recovery, restored })
 }
 
 /// Applies metadata log entries to `image`. They must start at the offset after the last one that `image` contains.
+/// `visit` receives each entry with the image before it.
 pub(crate) fn apply<'a>(
     location: &LogLocation,
     image: &mut Image,
     entries: impl Iterator<Item = &'a LogEntry>,
+    mut visit: impl FnMut(&Image, Offset, &[Record]),
 ) -> Result<(), OpenError> {
     for entry in entries {
         let records = decode_entry(&entry.value).map_err(|error| {
             replay::batch_error(location, entry.offset, batch::BatchError::Entry { offset: entry.offset, error })
         })?;
+        visit(image, entry.offset, &records);
         image.apply(entry.offset, entry.epoch, &records);
     }
     Ok(())

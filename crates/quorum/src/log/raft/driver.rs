@@ -12,15 +12,16 @@ use chronik_consensus::{
 };
 use chronik_env::task::{Pool, blocking, blocking_on};
 use chronik_metadata::record::QuorumMember;
-use chronik_metadata::{Image, snapshot};
+use chronik_metadata::{Image, snapshot, timeline};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_storage::Log;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::disk::{self, StoreError};
+use super::elections::{Campaign, Origin};
 use super::fingerprints::Fingerprints;
-use super::{Peers, TICK_MS, elections};
+use super::{Peers, TICK_MS, elections, recovery};
 use crate::log::context::{JobSlot, LogContext, join_job};
 use crate::log::local::snapshots::{self, SnapshotId};
 use crate::log::local::{LogCommand, Reply, batch};
@@ -108,6 +109,7 @@ pub(crate) struct Driver {
     /// A snapshot that is being serialized for a lagging follower.
     encoding: JobSlot<Snapshot>,
     fingerprints: Fingerprints,
+    campaign: Campaign,
 }
 
 impl Driver {
@@ -126,6 +128,11 @@ impl Driver {
             },
         };
         *published.metrics().voted_for.lock() = restored.vote.voted_for;
+        let origin = match published.subscribe_leader().borrow().is_active_leader {
+            true => Origin::Founded,
+            false if recovery::is_recovered(&restored, membership.member_id) => Origin::Recovered,
+            false => Origin::Started,
+        };
         let engine = Engine::new(engine_options, restored, env.random.next_u64());
         let fingerprints = Fingerprints::new(&published.image());
         // ReadIndex request IDs start at a random value, because responses to requests from before a restart may still
@@ -151,6 +158,7 @@ impl Driver {
             retry_cleanup: None,
             encoding: None,
             fingerprints,
+            campaign: Campaign::new(origin),
         }
     }
 
@@ -380,6 +388,7 @@ impl Driver {
         for cause in effects.elections {
             let node = |id| self.membership.find(&self.cx.published.image(), id).map(|member| member.node_id());
             elections::report(cause, &self.cx.published.metrics().elections, node);
+            self.campaign.observe(cause);
         }
         let leadership = self.engine.leadership();
         if !leadership.is_active_leader
@@ -389,6 +398,14 @@ impl Driver {
         }
         self.publish();
         self.complete_reads();
+        if leadership.is_active_leader {
+            let is_refused = |member: &QuorumMember| self.membership.peers.is_connection_refused(member);
+            if let Some(reason) = self.campaign.win(&self.cx.published.image(), is_refused) {
+                *self.cx.published.election_reason.lock() = reason;
+            }
+        } else if leadership.leader.is_some() && !is_leader {
+            self.campaign.concede();
+        }
         self.publish_leader(leadership.leader, leadership.epoch, leadership.is_active_leader);
         self.start_flush();
         self.cx.maybe_start_snapshot();
@@ -417,7 +434,7 @@ impl Driver {
     /// together, it publishes their precomputed image once all of them are committed.
     fn publish(&mut self) {
         let mut image = self.cx.published.image();
-        let previous_offset = image.offset();
+        let (previous_offset, now_ms) = (image.offset(), self.cx.env.clock.wall_ms());
         while let Some(next) = self.committed.front().map(|entry| entry.offset) {
             match self.pending_proposals.front() {
                 Some(first) if first.proposal.base_offset() <= next => {
@@ -435,6 +452,7 @@ impl Driver {
                         tasks,
                         published,
                     );
+                    published.add_events(timeline::proposal_events(&image, now_ms, &proposal.entries));
                     image = proposal.image;
                     self.cx.published.publish(Arc::clone(&image));
                     let _ = reply.send(Ok(()));
@@ -450,6 +468,7 @@ impl Driver {
                             ));
                         }
                     };
+                    self.cx.published.add_events(timeline::events(&image, entry.offset, now_ms, &records));
                     Arc::make_mut(&mut image).apply(entry.offset, entry.epoch, &records);
                     self.fingerprints.on_entry_applied(&image, &*self.cx.env.tasks, &self.cx.published);
                 }

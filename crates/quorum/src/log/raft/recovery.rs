@@ -1,7 +1,7 @@
 //! Forced recovery after a majority of voters is permanently lost. One surviving node becomes the only member of the
 //! quorum, which may lose committed metadata.
 
-use chronik_consensus::{Snapshot, Vote, WriteBatch};
+use chronik_consensus::{MemberId, RestoredState, Snapshot, Vote, WriteBatch};
 use chronik_env::task::blocking;
 use chronik_metadata::controller::RECOVERY_EPOCH_BUMP;
 use chronik_metadata::record::QuorumMember;
@@ -14,6 +14,15 @@ use crate::log::local::{OpenError, OpenedLog};
 /// The number of offsets that forced recovery skips. Member IDs are derived from offsets, so the gap avoids reusing an
 /// ID that the lost voters assigned without the survivor's knowledge.
 const RECOVERY_OFFSET_GAP: i64 = 1_000_000;
+
+/// Returns whether the last change of a log is the forced recovery that added `member_id`. A recovery leaves a snapshot
+/// without entries after it, at an offset and an epoch that have skipped ahead.
+pub(super) fn is_recovered(restored: &RestoredState, member_id: MemberId) -> bool {
+    restored.entries.is_empty()
+        && member_id == (restored.applied.0 + 1) as MemberId
+        && restored.applied >= RECOVERY_OFFSET_GAP
+        && restored.prev_epoch >= RECOVERY_EPOCH_BUMP
+}
 
 /// The end position of one copy of the metadata log. After a majority of voters is lost, the surviving copy with the
 /// greatest position contains every committed entry that any survivor has.

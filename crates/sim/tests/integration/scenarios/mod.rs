@@ -31,6 +31,7 @@ mod replicas;
 mod roles;
 mod stalled;
 mod threads;
+mod timeline;
 mod tombstones;
 mod transactions;
 mod upgrades;
