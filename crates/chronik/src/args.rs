@@ -186,8 +186,8 @@ pub struct Up {
     /// ports
     #[arg(long, value_name = "PORT", default_value = "9092")]
     pub port: u16,
-    /// Port for the health checks and metrics of the first node; the other nodes use the following ports. With 0, the
-    /// operating system chooses them [default: 9644, or 0 if --port is 0]
+    /// Port for the web console, health checks and metrics of the first node; the other nodes use the following ports.
+    /// With 0, the operating system chooses them [default: 9644, or 0 if --port is 0]
     #[arg(long, value_name = "PORT")]
     pub http_port: Option<u16>,
     /// Enable TLS and require password authentication. Stays enabled on later starts of this cluster
@@ -214,7 +214,7 @@ pub struct Start {
     /// Address to listen on for Kafka clients [default: 127.0.0.1:9092]
     #[arg(long, value_name = "HOST:PORT", value_parser = host_port)]
     pub listen: Option<String>,
-    /// Address to serve health checks and metrics on [default: 127.0.0.1:9644, or the next free port]
+    /// Address of the web console, health checks and metrics [default: 127.0.0.1:9644, or the next free port]
     #[arg(long, value_name = "HOST:PORT")]
     pub http: Option<String>,
     /// ID of this node [default: assigned by the cluster; 1 for a standalone node]

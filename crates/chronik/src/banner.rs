@@ -21,10 +21,9 @@ pub fn print(ready: &Ready, config: &BrokerConfig, startup_ms: u64) -> io::Resul
         Roles::ControllerOnly => writeln!(out, "  controller         {bootstrap}")?,
         Roles::Combined | Roles::BrokerOnly => writeln!(out, "  bootstrap.servers  {bootstrap}")?,
     }
-    for http in ready.nodes.iter().filter_map(|node| node.http.as_ref()) {
-        let has_tls = config.http_security_listener.is_some_and(|index| config.listeners[index].tls.is_some());
-        let scheme = if has_tls { "https" } else { "http" };
-        writeln!(out, "  health, metrics    {scheme}://{http}/readyz  {scheme}://{http}/metrics")?;
+    for url in ready.nodes.iter().filter_map(|node| node.http_url.as_ref()) {
+        writeln!(out, "  web console        {url}")?;
+        writeln!(out, "  health, metrics    {url}readyz  {url}metrics")?;
     }
     writeln!(out, "  data               {}  ({durability})", config.data_dir.display())?;
     for node in &ready.nodes {

@@ -22,7 +22,7 @@ pub struct Ready {
     pub nodes: Vec<ReadyNode>,
 }
 
-/// The addresses of one node, each as `HOST:PORT`.
+/// The addresses of one node, each as `HOST:PORT` unless it is a URL.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReadyNode {
     pub node_id: i32,
@@ -33,6 +33,8 @@ pub struct ReadyNode {
     pub listeners: BTreeMap<String, String>,
     /// The address of the health and metrics endpoints, or `None` if they are disabled.
     pub http: Option<String>,
+    /// The URL of the HTTP server's root, which is the web console. It ends with a slash.
+    pub http_url: Option<String>,
 }
 
 impl Ready {
@@ -47,6 +49,7 @@ impl Ready {
             bootstrap_server: bootstrap.clone(),
             listeners: listeners.map(|(listener, bound)| (listener.name.clone(), local_address(bound))).collect(),
             http: broker.http_address().map(local_address),
+            http_url: broker.http_address().map(|bound| http_url(config, bound)),
         };
         Ready { bootstrap_servers: bootstrap, cluster_id: broker.identity().cluster_id.to_string(), nodes: vec![node] }
     }
@@ -69,6 +72,20 @@ fn client_address(listener: &Listener, bound: SocketAddr) -> String {
             HostPort { port: bound.port(), ..address.clone() }.to_string()
         }
         _ => local_address(bound),
+    }
+}
+
+/// Returns the URL of the HTTP server. With TLS, the server has the certificate of a Kafka listener, so the URL has that
+/// listener's host name if the server listens on all interfaces.
+fn http_url(config: &BrokerConfig, bound: SocketAddr) -> String {
+    let security = config.http_security_listener.map(|index| &config.listeners[index]);
+    let Some(listener) = security.filter(|listener| listener.tls.is_some()) else {
+        return format!("http://{}/", local_address(bound));
+    };
+    let of_listener = listener.advertised.as_ref().unwrap_or(&listener.address);
+    match config.http_listener.iter().chain([of_listener]).find(|address| !address.is_unspecified()) {
+        Some(address) => format!("https://{}/", HostPort { port: bound.port(), ..address.clone() }),
+        None => format!("https://{}/", local_address(bound)),
     }
 }
 

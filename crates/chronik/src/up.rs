@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use crate::args::Up;
 use crate::ephemeral::EphemeralDir;
 use crate::exit::Failure;
-use crate::ready::{Ready, ReadyFile};
+use crate::ready::{Ready, ReadyFile, ReadyNode};
 use crate::secure::directory::{self, SecureDir};
 use crate::{port_owner, process_lookup};
 
@@ -121,7 +121,7 @@ pub fn run(args: &Up) -> Result<(), Failure> {
     let secure_dir = is_secure.then(|| dir.join(SECURE_SUBDIR));
     let ready = wait_until_ready(&mut children).map_err(|index| startup_failure(&nodes[index], args));
     let announced = ready.and_then(|ready| {
-        ready_file.announce(&ready, || print(&nodes, &children, &ports.warnings, secure_dir.as_deref(), args))
+        ready_file.announce(&ready, || print(&nodes, &ready, &ports.warnings, secure_dir.as_deref(), args))
     });
     if let Err(failure) = announced {
         let was_stopping = running.lock().is_stopping;
@@ -332,18 +332,26 @@ fn last_lines(log: &Path) -> String {
 
 fn print(
     nodes: &[Node],
-    children: &[Child],
+    ready: &Ready,
     port_warnings: &[String],
     secure: Option<&Path>,
     args: &Up,
 ) -> std::io::Result<()> {
     let addresses: Vec<_> = nodes.iter().map(|node| node.address.to_string()).collect();
     let mut out = stdout().lock();
-    writeln!(out, "Chronik {}: {} nodes are ready", env!("CARGO_PKG_VERSION"), nodes.len())?;
+    let count = if nodes.len() == 1 { "1 node is".to_owned() } else { format!("{} nodes are", nodes.len()) };
+    writeln!(out, "Chronik {}: {count} ready", env!("CARGO_PKG_VERSION"))?;
     writeln!(out, "  bootstrap.servers  {}", addresses.join(","))?;
-    for (node, child) in nodes.iter().zip(children) {
-        let Node { id, address, http, log, .. } = node;
-        writeln!(out, "  node {id}  {address}  pid {}  http://{http}/metrics  {}", child.id(), log.display())?;
+    if let Some(url) = ready.nodes.iter().find_map(|node| node.http_url.as_ref()) {
+        let login = secure.map(|dir| {
+            let file = dir.join(directory::KCAT_FILE);
+            format!("  (log in as {}, with the sasl.password in {})", directory::ADMIN_USER, file.display())
+        });
+        writeln!(out, "  web console        {url}{}", login.unwrap_or_default())?;
+    }
+    for (Node { id, address, log, .. }, ReadyNode { pid, http_url, .. }) in nodes.iter().zip(&ready.nodes) {
+        let metrics = http_url.as_ref().map(|url| format!("{url}metrics  ")).unwrap_or_default();
+        writeln!(out, "  node {id}  {address}  pid {pid}  {metrics}{}", log.display())?;
     }
     for line in port_warnings {
         writeln!(out, "  {line}")?;

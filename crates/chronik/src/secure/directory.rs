@@ -25,7 +25,7 @@ pub const TRUSTSTORE: &str = "truststore.pem";
 const CA_KEY: &str = "ca.key";
 const CA_CERT: &str = "ca.crt";
 
-const ADMIN_USER: &str = "admin";
+pub const ADMIN_USER: &str = "admin";
 /// The common name in every node certificate. All nodes share one principal, so adding a node needs no change on the
 /// running ones.
 const NODE_COMMON_NAME: &str = "node";

@@ -58,6 +58,8 @@ fn banner_shows_the_os_assigned_http_port() {
     let value = broker.banner_value("health, metrics");
     let address = value.trim_start_matches("http://").split('/').next().expect("address should parse").to_owned();
     assert!(std::net::TcpStream::connect(&address).is_ok(), "{value}");
+    assert_eq!(broker.banner_value("web console"), format!("http://{address}/"));
+    assert!(broker.out().lines().count() <= 8, "{}", broker.out());
 }
 
 /// A starting `--ephemeral` broker deletes the temporary data directory left by a killed broker, but not that of a

@@ -48,6 +48,13 @@ impl Up {
         std::fs::read_to_string(&self.log).expect("file should be accessible")
     }
 
+    /// Returns the rest of the line of the startup output that starts with `label`.
+    fn value(&self, label: &str) -> String {
+        let output = self.output();
+        let value = output.lines().find_map(|line| line.trim().strip_prefix(label));
+        value.unwrap_or_else(|| panic!("the output has no {label} line: {output}")).trim().to_owned()
+    }
+
     /// Returns the words of a node's line in the startup output: node ID, address, `pid`, process ID, and so on.
     fn node(&self, id: u16) -> Vec<String> {
         let output = self.output();
@@ -144,6 +151,7 @@ fn local_cluster_can_be_stopped_and_grown() {
     // The HTTP ports overlap the Kafka ports, so the first one must be replaced.
     let up = Up::start(&cli, port, &["--nodes", "4", "--http-port", &(port + 3).to_string()]);
     assert_eq!(up.node(2)[4], format!("http://127.0.0.1:{}/metrics", port + 4));
+    assert_eq!(up.value("web console"), up.node(1)[4].trim_end_matches("metrics"));
     assert_eq!(up.node(1)[1], format!("127.0.0.1:{port}"));
     assert_eq!(brokers(&up.node(4)[1]), [1, 2, 3, 4]);
     up.stop();
@@ -163,6 +171,10 @@ fn secured_cluster_prints_a_working_client_command() {
             .find_map(|line| line.trim().strip_prefix("chronik topic list "))
             .expect("output should include an example command");
         cli.run_plain(0, &["topic", "list"].into_iter().chain(line.split(' ')).collect::<Vec<_>>());
+        let console = up.value("web console");
+        let (_, file) = console.split_once("(log in as admin, with the sasl.password in ").expect(&console);
+        let credentials = std::fs::read_to_string(file.trim_end_matches(')')).expect("file should be accessible");
+        assert!(credentials.contains("sasl.username=admin\nsasl.password="));
         let inter_node = format!("127.0.0.1:{}", port + 100);
         for address in [&up.node(3)[1], &inter_node] {
             assert!(cli.run_plain(1, &["topic", "list", "-b", address]).err.contains("this port requires TLS"));
