@@ -193,6 +193,10 @@ pub struct Up {
     /// Enable TLS and require password authentication. Stays enabled on later starts of this cluster
     #[arg(long)]
     pub secure: bool,
+    /// Add sample topics, and run producers and consumer groups, so that the web console has something to show. Needs
+    /// a new cluster, or one that was created with this flag
+    #[arg(long)]
+    pub demo: bool,
     /// Set a server.properties key on every node; can be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub set: Vec<String>,

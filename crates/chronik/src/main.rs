@@ -4,6 +4,7 @@
 mod args;
 mod banner;
 mod config_show;
+mod demo;
 mod ephemeral;
 mod exit;
 mod host;

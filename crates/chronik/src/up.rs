@@ -16,6 +16,7 @@ use chronik_env::real::{self, RealDisk, ReservedPort};
 use parking_lot::Mutex;
 
 use crate::args::Up;
+use crate::demo::{DemoMarker, DemoThread};
 use crate::ephemeral::EphemeralDir;
 use crate::exit::Failure;
 use crate::ready::{Ready, ReadyFile, ReadyNode};
@@ -80,12 +81,17 @@ impl Node {
 #[derive(Default)]
 struct NodeProcesses {
     pids: Vec<u32>,
+    /// The clients of `--demo`. They stop before the nodes, so that the consumers can leave their groups.
+    demo: Option<DemoThread>,
     is_stopping: bool,
 }
 
 impl NodeProcesses {
     fn stop(&mut self) {
         self.is_stopping = true;
+        if let Some(demo) = self.demo.take() {
+            demo.stop();
+        }
         self.pids.iter().for_each(|pid| real::stop_process(*pid));
     }
 
@@ -108,6 +114,7 @@ pub fn run(args: &Up) -> Result<(), Failure> {
     let dir = std::path::absolute(&dir).unwrap_or(dir);
     fs::create_dir_all(&dir).map_err(|e| Failure::Config(format!("{}: {e}", dir.display())))?;
     let _lock = lock(&dir)?;
+    let demo = args.demo.then(|| DemoMarker::open(&dir, existing_nodes(&dir).is_some())).transpose()?;
     let is_secure = args.secure || dir.join(SECURE_SUBDIR).exists();
     let mut ports = Ports::default();
     let addresses = choose_addresses(args, node_count(args, &dir)?, is_secure, &mut ports)?;
@@ -121,6 +128,7 @@ pub fn run(args: &Up) -> Result<(), Failure> {
     let secure_dir = is_secure.then(|| dir.join(SECURE_SUBDIR));
     let ready = wait_until_ready(&mut children).map_err(|index| startup_failure(&nodes[index], args));
     let announced = ready.and_then(|ready| {
+        demo.map_or(Ok(()), |marker| start_demo(marker, &ready, secure_dir.as_deref(), &running))?;
         ready_file.announce(&ready, || print(&nodes, &ready, &ports.warnings, secure_dir.as_deref(), args))
     });
     if let Err(failure) = announced {
@@ -141,6 +149,24 @@ pub fn run(args: &Up) -> Result<(), Failure> {
         thread::sleep(POLL_INTERVAL);
     }
     Ok(())
+}
+
+/// Starts the demo, and waits until its topics and groups are ready.
+fn start_demo(
+    marker: DemoMarker,
+    ready: &Ready,
+    secure: Option<&Path>,
+    running: &Mutex<NodeProcesses>,
+) -> Result<(), Failure> {
+    let mut running = running.lock();
+    if running.is_stopping {
+        return Err(Failure::Fatal("the cluster stopped before the demo started".to_owned()));
+    }
+    let credentials = secure.map(|dir| dir.join(directory::ADMIN_FILE));
+    let (demo, wait_until_ready) = DemoThread::start(marker, ready.bootstrap_servers.clone(), credentials);
+    running.demo = Some(demo);
+    drop(running);
+    wait_until_ready()
 }
 
 fn startup_failure(node: &Node, args: &Up) -> Failure {
@@ -171,8 +197,7 @@ fn lock(dir: &Path) -> Result<Box<dyn DirLock>, Failure> {
 /// Returns the number of nodes to start. It cannot be lower than the number of existing nodes, because they may be
 /// voters or partition leaders.
 fn node_count(args: &Up, dir: &Path) -> Result<u16, Failure> {
-    let existing = (1..=MAX_NODES).rev().find(|id| data_dir(dir, *id).exists());
-    match (args.nodes, existing) {
+    match (args.nodes, existing_nodes(dir)) {
         (Some(requested), Some(existing)) if requested < existing => Err(Failure::Config(format!(
             "cannot use --nodes {requested}: the cluster in {} has {existing} nodes and needs all of them; use a \
              different --data-dir to start a smaller cluster",
@@ -180,6 +205,11 @@ fn node_count(args: &Up, dir: &Path) -> Result<u16, Failure> {
         ))),
         (requested, existing) => Ok(requested.or(existing).unwrap_or(DEFAULT_NODES)),
     }
+}
+
+/// Returns the number of nodes of the cluster in `dir`, or `None` if the cluster is new.
+fn existing_nodes(dir: &Path) -> Option<u16> {
+    (1..=MAX_NODES).rev().find(|id| data_dir(dir, *id).exists())
 }
 
 fn data_dir(dir: &Path, id: u16) -> PathBuf {
@@ -340,7 +370,8 @@ fn print(
     let addresses: Vec<_> = nodes.iter().map(|node| node.address.to_string()).collect();
     let mut out = stdout().lock();
     let count = if nodes.len() == 1 { "1 node is".to_owned() } else { format!("{} nodes are", nodes.len()) };
-    writeln!(out, "Chronik {}: {count} ready", env!("CARGO_PKG_VERSION"))?;
+    let demo = if args.demo { ", with demo topics, producers and consumers" } else { "" };
+    writeln!(out, "Chronik {}: {count} ready{demo}", env!("CARGO_PKG_VERSION"))?;
     writeln!(out, "  bootstrap.servers  {}", addresses.join(","))?;
     if let Some(url) = ready.nodes.iter().find_map(|node| node.http_url.as_ref()) {
         let login = secure.map(|dir| {

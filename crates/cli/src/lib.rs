@@ -31,6 +31,7 @@ mod common;
 pub mod config;
 mod consume;
 mod debug;
+pub mod demo;
 mod disk_space;
 mod doctor;
 mod error;

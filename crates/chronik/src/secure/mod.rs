@@ -2,7 +2,7 @@
 //! cluster that uses TLS, SASL and ACLs.
 
 pub mod directory;
-mod files;
+pub mod files;
 pub mod token;
 
 use std::io::{self, Write};

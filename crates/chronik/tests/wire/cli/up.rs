@@ -1,5 +1,6 @@
 //! Tests of `chronik up`, which runs a multi-node cluster on one machine.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -147,6 +148,8 @@ fn local_cluster_can_be_stopped_and_grown() {
     let (code, error) = run_failing(&cli, port, &["--nodes", "2"]);
     assert_eq!(code, Some(78), "{error}");
     assert!(error.contains("has 3 nodes"), "{error}");
+    let (code, error) = run_failing(&cli, port, &["--demo"]);
+    assert!(code == Some(78) && error.contains("was created without it"), "{error}");
     drop(blocker);
     // The HTTP ports overlap the Kafka ports, so the first one must be replaced.
     let up = Up::start(&cli, port, &["--nodes", "4", "--http-port", &(port + 3).to_string()]);
@@ -181,4 +184,42 @@ fn secured_cluster_prints_a_working_client_command() {
         }
         up.stop();
     }
+}
+
+#[test]
+fn demo_has_history_and_a_lagging_group_and_resumes_after_a_restart() {
+    let (files, args) = (Cli::without_broker(), ["--demo", "--nodes", "1"]);
+    let up = Up::start(&files, 0, &args);
+    let cli = Cli::for_address(up.value("bootstrap.servers"));
+    let marker = std::fs::read(files.temp_dir.join("cluster/demo.json")).expect("file should be accessible");
+    let marker: BTreeMap<String, String> = serde_json::from_slice(&marker).expect("the marker should list topic IDs");
+    let names = ["app-logs", "customers", "orders", "page-views", "payments", "warehouse-scans"];
+    assert_eq!(marker.keys().collect::<Vec<_>>(), names);
+    assert_eq!(cli.run(0, &["topic", "list"]).lines().len(), 1 + names.len());
+
+    let lag = |column| cli.json(0, &["group", "lag", "fraud-detection"])[0][column].as_i64().expect(column);
+    let initial_lag = lag("lag");
+    assert!((7 * 60..12 * 60).contains(&lag("lag_seconds")));
+    wait_until("the slow member has joined and the lag has grown", || {
+        let members = &cli.json(0, &["group", "describe", "fraud-detection"])[0]["members"];
+        members[0]["client_id"] == "fraud-scorer-1" && lag("lag") > initial_lag + 5
+    });
+    cli.run(0, &["group", "reset", "crm-export", "--to", "-10m"]);
+    cli.run(0, &["topic", "delete", "app-logs"]);
+    cli.run(0, &["topic", "create", "app-logs"]);
+    let orders = |cli: &Cli| cli.run(0, &["consume", "orders", "--from", "beginning", "-e"]).lines();
+    let before = orders(&cli).len();
+    up.stop();
+
+    let up = Up::start(&files, 0, &args);
+    let cli = Cli::for_address(up.value("bootstrap.servers"));
+    let after = orders(&cli);
+    assert!((before + 1..before * 5 / 4).contains(&after.len()), "{before} orders became {}", after.len());
+    let ids: BTreeSet<_> = after.iter().map(|order| order.split(',').next()).collect();
+    assert_eq!(ids.len(), after.len(), "order IDs should be unique");
+    let reset_lag = cli.json(0, &["group", "lag", "crm-export"])[0]["lag_seconds"].as_i64();
+    assert!(reset_lag > Some(9 * 60), "the reset should survive the restart: {reset_lag:?}");
+    assert!(up.output().contains("the demo does not use topic app-logs"), "{}", up.output());
+    assert_eq!(cli.run(0, &["consume", "app-logs", "--from", "beginning", "-e"]).out, "");
+    up.stop();
 }
