@@ -75,8 +75,8 @@ fn client_address(listener: &Listener, bound: SocketAddr) -> String {
     }
 }
 
-/// Returns the URL of the HTTP server. With TLS, the server has the certificate of a Kafka listener, so the URL has that
-/// listener's host name if the server listens on all interfaces.
+/// Returns the URL of the HTTP server. With TLS, the server has the certificate of a Kafka listener, so the URL has
+/// that listener's host name if the server listens on all interfaces.
 fn http_url(config: &BrokerConfig, bound: SocketAddr) -> String {
     let security = config.http_security_listener.map(|index| &config.listeners[index]);
     let Some(listener) = security.filter(|listener| listener.tls.is_some()) else {

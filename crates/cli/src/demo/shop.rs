@@ -202,9 +202,8 @@ fn order(sequence: u64, random: &Random) -> DemoRecord {
     let items = format!(r#"[{{"product":"{product}","quantity":{quantity}}}]"#);
     let shipping =
         format!(r#"{{"country":"{}","express":{}}}"#, country(customer), random.next_u64().is_multiple_of(5));
-    let value = format!(
-        r#"{{"id":{number},"customer":"customer-{customer}","items":{items},"total_cents":{total_cents},"shipping":{shipping}}}"#
-    );
+    let details = format!(r#""items":{items},"total_cents":{total_cents},"shipping":{shipping}"#);
+    let value = format!(r#"{{"id":{number},"customer":"customer-{customer}",{details}}}"#);
     let channel = pick(random, &["web", "web", "ios", "android"]).to_owned();
     let headers = vec![("content-type", "application/json".to_owned()), ("channel", channel), ("trace-id", trace_id)];
     DemoRecord { headers, ..DemoRecord::text(Some(format!("order-{number}")), value) }

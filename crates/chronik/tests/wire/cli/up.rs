@@ -198,12 +198,17 @@ fn demo_has_history_and_a_lagging_group_and_resumes_after_a_restart() {
     assert_eq!(cli.run(0, &["topic", "list"]).lines().len(), 1 + names.len());
 
     let lag = |column| cli.json(0, &["group", "lag", "fraud-detection"])[0][column].as_i64().expect(column);
-    let initial_lag = lag("lag");
+    let describe = || cli.json(0, &["group", "describe", "fraud-detection"])[0].clone();
+    let consumed = || -> i64 {
+        let offsets = describe()["offsets"].as_array().cloned().expect("output should list offsets");
+        offsets.iter().filter_map(|partition| partition["current_offset"].as_i64()).sum()
+    };
+    let (initial_lag, initially_consumed) = (lag("lag"), consumed());
     assert!((7 * 60..12 * 60).contains(&lag("lag_seconds")));
-    wait_until("the slow member has joined and the lag has grown", || {
-        let members = &cli.json(0, &["group", "describe", "fraud-detection"])[0]["members"];
-        members[0]["client_id"] == "fraud-scorer-1" && lag("lag") > initial_lag + 5
+    wait_until("the member consumes and the lag grows", || {
+        consumed() > initially_consumed + 5 && lag("lag") > initial_lag + 5
     });
+    assert_eq!(describe()["members"][0]["client_id"], "fraud-scorer-1");
     cli.run(0, &["group", "reset", "crm-export", "--to", "-10m"]);
     cli.run(0, &["topic", "delete", "app-logs"]);
     cli.run(0, &["topic", "create", "app-logs"]);
