@@ -1,8 +1,9 @@
 //! Helpers for running external commands and reading workspace files.
 
 use std::fs;
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, ExitStatus, Stdio};
 
 /// The error message of a failed task.
 #[derive(Debug)]
@@ -62,8 +63,46 @@ pub fn cargo(args: &[&str]) -> Command {
 
 /// Runs a command to completion. A non-zero exit status is returned as an error that names the command.
 pub fn run(command: &mut Command) -> Result<(), Failed> {
+    let status = command.status();
+    check(command, status)
+}
+
+/// Runs a command as [`run`] does, but with the lowest CPU priority if `nice` is installed. Appends its standard output
+/// and standard error to `output`.
+///
+/// The command stays in this process group, so that Ctrl-C stops it. It also stays in this session, because Linux
+/// compares priorities only within a session's autogroup. `SCHED_IDLE` is not used, because it gets a fifth of the CPU
+/// time of `nice` on a busy machine, and the simulator's watchdog fails a simulation that stalls for a minute.
+pub fn run_with_low_priority(command: &Command, output: &mut Vec<u8>) -> Result<(), Failed> {
+    let status = match capture(&["nice", "-n", "19"], command, output) {
+        Err(e) if e.kind() == ErrorKind::NotFound => capture(&[], command, output),
+        status => status,
+    };
+    check(command, status)
+}
+
+/// Runs a copy of `original` with the words of `prefix` before its program.
+fn capture(prefix: &[&str], original: &Command, output: &mut Vec<u8>) -> io::Result<ExitStatus> {
+    let mut words = prefix.iter().map(AsRef::as_ref).chain([original.get_program()]).chain(original.get_args());
+    let mut command = Command::new(words.next().unwrap_or_default());
+    command.args(words).current_dir(original.get_current_dir().unwrap_or(Path::new(".")));
+    for (name, value) in original.get_envs() {
+        match value {
+            Some(value) => command.env(name, value),
+            None => command.env_remove(name),
+        };
+    }
+    let (mut reader, writer) = io::pipe()?;
+    let mut child = command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).spawn()?;
+    // The command keeps the pipe open, so the read would never end.
+    drop(command);
+    let read = reader.read_to_end(output);
+    read.and(child.wait())
+}
+
+fn check(command: &Command, status: io::Result<ExitStatus>) -> Result<(), Failed> {
     let name = describe(command);
-    let status = command.status().map_err(|e| Failed(format!("cannot run {name}: {e}")))?;
+    let status = status.map_err(|e| Failed(format!("cannot run {name}: {e}")))?;
     if status.success() { Ok(()) } else { Err(Failed(format!("{name}: {status}"))) }
 }
 

@@ -1,5 +1,7 @@
 //! The steps of `cargo xtask test`. `docs/testing.md` describes them.
 
+use std::process::Command;
+
 use clap::builder::PossibleValuesParser;
 
 use crate::run::{self, Failed, cargo, root, target_dir};
@@ -27,7 +29,8 @@ const EXTRA_STEPS: &[Step] = &[
     Step::new("rustdoc", &rustdoc),
     // Tests enable more features of the dependencies than the broker has on its own.
     Step::new("features", &|| run::run(&mut cargo(&["check", "--locked", "--quiet", "--package", "chronik"]))),
-    Step::new("simulations", &simulations).after("build"),
+    // The simulations use the CPU time that the later steps leave while they wait.
+    Step::in_background("simulations", &simulations).after("build"),
     Step::new("clients", &|| suite("clients", IN_PARALLEL)).after("build"),
     Step::new("examples", &|| suite("examples", &[])).after("build"),
     Step::new("guides", &|| suite("guides", IN_PARALLEL)).after("build"),
@@ -103,14 +106,15 @@ fn rust_tests() -> Result<(), Failed> {
     run::run(command.arg(format!("--test-threads={threads}")).env_remove("CHRONIK_BIN"))
 }
 
-/// Runs the broker simulations and the storage crash test at their full size. The `rust` step runs a part of each.
-fn simulations() -> Result<(), Failed> {
+/// Returns the commands that run the broker simulations and the storage crash test at their full size. The `rust` step
+/// runs a part of each. `build` has compiled them, and Cargo unlocks the build directory before it runs tests.
+fn simulations() -> Vec<Command> {
     let test = |args: &[&str]| {
         let mut command = cargo(&["test", "--locked", "--quiet", "--no-fail-fast", "--test", "integration", "--"]);
-        run::run(command.args(args).env("CHRONIK_SIM_ALL", "1").env("CHRONIK_CRASH_IMAGES", "50000"))
+        command.args(args).env("CHRONIK_SIM_ALL", "1").env("CHRONIK_CRASH_IMAGES", "50000");
+        command
     };
-    let seeds = test(&["random::invariants_hold", "crash::"]);
-    seeds.and(test(&["--ignored", "random::injected_faults"]))
+    vec![test(&["random::invariants_hold", "crash::"]), test(&["--ignored", "random::injected_faults"])]
 }
 
 /// Runs the tests of one suite in `tests/system` that the default steps do not run, except for the long ones.
