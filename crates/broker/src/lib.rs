@@ -7,6 +7,7 @@
 //!
 //! - [`Broker`] is a running node. [`Broker::start`] starts it and [`Broker::shutdown`] stops it cleanly.
 //! - [`StartError`] and [`DataDirError`] tell the operator why a broker cannot start.
+//! - [`Gateway`] and [`Caller`] are the interface on which the HTTP API is built.
 //! - [`recover_quorum`] forces a new metadata quorum after a majority of the voters is permanently lost.
 //!
 //! The private modules are layered in the order of their `mod` declarations: each may use only the modules declared
@@ -110,6 +111,10 @@ mod counter;
 
 pub use directory::{DataDirError, Identity};
 pub use error::StartError;
+pub use http::{
+    AuthError, Caller, Credentials, Gateway, HttpConnection, Lag, LagAmount, LagSample, Login, NodeStatus, Permissions,
+    Rates, ReplicaActivity, Report, ReportQuery, TopicActivity, TrafficSample,
+};
 pub use settings::{LogLevel, Loggers, NoLoggers, ROOT_LOGGER};
 #[cfg(test)]
 pub(crate) use start::testing;

@@ -18,6 +18,7 @@ use tracing::{error, info};
 use crate::api::Api;
 use crate::directory::{DataDir, Identity};
 use crate::error::StartError;
+use crate::http::{Gateway, HttpState};
 use crate::lifecycle::BrokerLifecycle;
 use crate::network::Network;
 use crate::partitions::Partitions;
@@ -40,6 +41,7 @@ pub struct Broker {
     /// The bound addresses, in the order of the configured listeners.
     addresses: Vec<SocketAddr>,
     http_address: Option<SocketAddr>,
+    http_state: Arc<HttpState>,
 }
 
 impl Broker {
@@ -87,9 +89,20 @@ impl Broker {
         components.start_tasks(&node.network);
         components.initialize_cluster(&node.network, &config.initial_topics, min_insync_replicas).await?;
         components.serve_clients(&node.network);
-        let phases::Node { network, dir, addresses, http_address, .. } = node;
+        let phases::Node { network, dir, addresses, http_address, http_state, .. } = node;
         let phases::Components { api, controller, partitions, lifecycle, .. } = components;
-        let broker = Broker { network, api, dir, controller, partitions, lifecycle, stopping, addresses, http_address };
+        let broker = Broker {
+            network,
+            api,
+            dir,
+            controller,
+            partitions,
+            lifecycle,
+            stopping,
+            addresses,
+            http_address,
+            http_state,
+        };
         Ok(Arc::new(broker))
     }
 
@@ -122,6 +135,12 @@ impl Broker {
             );
         }
         info!("stopped");
+    }
+
+    /// Starts to sample the node's activity, and makes the HTTP server pass the paths that it does not know to the
+    /// router that `routes` returns. `routes` is called for the first such request.
+    pub fn serve_http(&self, routes: fn(Gateway) -> axum::Router) {
+        self.http_state.extend(&self.network, routes);
     }
 
     /// Returns the bound addresses, in the order of the configured listeners.

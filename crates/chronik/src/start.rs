@@ -55,6 +55,7 @@ pub fn run(Run { start: args, supervision }: &Run) -> Result<(), Failure> {
             }
             started = Broker::start(env, log, settings, config.clone()) => started.map_err(to_failure)?,
         };
+        broker.serve_http(chronik_api::routes);
         let listeners =
             config.listeners.iter().zip(broker.addresses()).filter(|(listener, _)| !listener.authenticates());
         for (_, address) in listeners.filter(|(_, address)| !address.ip().is_loopback()) {

@@ -181,10 +181,7 @@ fn parse_operation(text: &str) -> Result<Operation, String> {
 
 /// Parses a principal of the form `TYPE:NAME`. A bare name means `User:NAME`.
 fn parse_principal(text: &str) -> Result<Principal, String> {
-    if !text.is_empty() && !text.contains(':') {
-        return Ok(Principal::user(text));
-    }
-    Principal::parse(text).ok_or_else(|| "expected a user name, or TYPE:NAME such as User:alice".into())
+    Principal::parse_or_user(text).ok_or_else(|| "expected a user name, or TYPE:NAME such as User:alice".into())
 }
 
 pub async fn run(args: Args) -> Result<(), CliError> {

@@ -2,12 +2,13 @@
 
 use chronik_metadata::balance::balance;
 use chronik_protocol::types::BrokerId;
+use chronik_views::assignment::Assignment;
 use clap::Args as ClapArgs;
 use serde_json::{Value, json};
 
 use crate::common::CommonArgs;
 use crate::error::CliError;
-use crate::reassignment::{Assignment, StartArgs, without};
+use crate::reassignment::{StartArgs, without};
 use crate::report::Report;
 
 #[derive(Debug, ClapArgs)]

@@ -5,20 +5,18 @@ use std::collections::BTreeSet;
 
 use chronik_client::{Client, ClientError, Quorum};
 use chronik_protocol::api;
+use chronik_views::MAX_VOTER_LAG_MS;
+use chronik_views::NODE_QUERY_TIMEOUT;
+use chronik_views::disk_space::DiskUsage;
+use chronik_views::repair_steps::repair_steps;
+use chronik_views::replicas::stored_topics;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::common::{CommonArgs, NODE_QUERY_TIMEOUT};
-use crate::disk_space::DiskUsage;
+use crate::common::CommonArgs;
 use crate::error::CliError;
-use crate::repair_steps::repair_steps;
-use crate::replicas::stored_topics;
 use crate::report::{Output, Report, check_failures, print_json, print_line};
-
-/// The time in milliseconds that a voter may lag before it is reported as unhealthy. The allowance covers a quick
-/// restart.
-pub(crate) const MAX_VOTER_LAG_MS: i64 = 5_000;
 
 /// The `chronik cluster` subcommands that query a running cluster.
 #[derive(Debug, Subcommand)]

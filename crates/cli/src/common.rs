@@ -12,9 +12,6 @@ use crate::input::BootstrapServers;
 use crate::report::Output;
 use crate::{profile, settings};
 
-/// The timeout for each node when a command queries several, so that an offline node does not stall the command.
-pub const NODE_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// The connection and output flags shared by all commands that connect to a cluster.
 #[derive(Clone, Debug, Default, Args)]
 pub struct CommonArgs {

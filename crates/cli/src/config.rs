@@ -1,7 +1,7 @@
 //! `chronik config describe|set|unset`: manages the dynamic configs of topics, brokers, broker loggers, groups and
 //! client metrics subscriptions.
 
-use chronik_client::{Client, ClientError, ConfigChange, ConfigEntry, Resource, ResourceType};
+use chronik_client::{Client, ClientError, ConfigChange, ConfigEntry, Resource, ResourceType, config_source_name};
 use chronik_config::NO_EFFECT_SUFFIX;
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
@@ -124,21 +124,6 @@ pub async fn run(common: &CommonArgs, command: Command) -> Result<(), CliError> 
     }
 }
 
-/// Returns Kafka's name for a DescribeConfigs source ID.
-pub fn source_name(source: i8) -> &'static str {
-    match source {
-        1 => "DYNAMIC_TOPIC_CONFIG",
-        2 => "DYNAMIC_BROKER_CONFIG",
-        3 => "DYNAMIC_DEFAULT_BROKER_CONFIG",
-        4 => "STATIC_BROKER_CONFIG",
-        5 => "DEFAULT_CONFIG",
-        6 => "DYNAMIC_BROKER_LOGGER_CONFIG",
-        7 => "DYNAMIC_CLIENT_METRICS_CONFIG",
-        8 => "DYNAMIC_GROUP_CONFIG",
-        _ => "UNKNOWN",
-    }
-}
-
 /// Describes a resource's configs. For a topic, first checks that it exists, because not every broker reports an error
 /// for the configs of an unknown topic.
 ///
@@ -165,7 +150,7 @@ async fn run_describe(client: &mut Client, output: Output, args: &Describe) -> R
     let is_visible = |entry: &&ConfigEntry| args.all || keys.is_some() || entry.source != DEFAULT_CONFIG;
     for entry in entries.iter().filter(is_visible) {
         let value = entry.value.as_ref().map_or(Value::Null, |value| json!(value));
-        let source = json!(source_name(entry.source));
+        let source = json!(config_source_name(entry.source));
         report.add_row(vec![json!(entry.name), value, source, json!(entry.read_only), json!(entry.sensitive)]);
     }
     for key in args.keys.iter().filter(|key| !entries.iter().any(|entry| entry.name == **key)) {

@@ -10,14 +10,14 @@ use std::net::SocketAddr;
 use chronik_client::{BrokerConnection, Client};
 use chronik_config::HostPort;
 use chronik_protocol::error::ErrorCode;
+use chronik_views::disk_space::DiskUsage;
+use chronik_views::repair_steps::repair_steps;
 use clap::Args as ClapArgs;
 use serde_json::{Value, json};
 
 use crate::cluster::no_controller;
 use crate::common::CommonArgs;
-use crate::disk_space::DiskUsage;
 use crate::error::CliError;
-use crate::repair_steps::repair_steps;
 use crate::report::{Output, Report};
 
 #[derive(Debug, ClapArgs)]

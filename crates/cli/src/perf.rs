@@ -5,6 +5,7 @@ use std::time::Duration;
 use chronik_client::{Acks, Client, FetchLimits, Fetcher, Isolation, OffsetSpec, Producer, ProducerOptions};
 use chronik_env::clock::Clock;
 use chronik_env::real::RealClock;
+use chronik_views::groups::query_offsets;
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -14,7 +15,7 @@ use crate::error::CliError;
 use crate::produce::{AcksArg, Codec, parse_acks};
 use crate::progress::Progress;
 use crate::report::{Output, Report, print_json};
-use crate::topic::{query_offsets, resolve_partitions};
+use crate::topic::resolve_partitions;
 
 const MIB: f64 = 1024.0 * 1024.0;
 

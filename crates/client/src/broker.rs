@@ -100,6 +100,10 @@ impl BrokerConnection {
         self.is_broken
     }
 
+    pub(crate) fn is_busy(&self) -> bool {
+        self.connection.has_requests_in_flight()
+    }
+
     /// Returns the broker's ApiVersions response, which lists its supported API versions and features.
     pub fn versions(&self) -> &ApiVersionsResponse {
         &self.versions
@@ -160,10 +164,8 @@ impl BrokerConnection {
         version: i16,
         timeout: Duration,
     ) -> Result<R::Response, ClientError> {
-        // The flag stays set if the caller drops this future before the response has been read.
-        let was_broken = std::mem::replace(&mut self.is_broken, true);
-        let result = with_timeout::<R, _>(&self.address, timeout, self.connection.call(request, version)).await;
-        self.is_broken = was_broken || result.is_err();
+        let call = self.connection.call(request, version);
+        let result = exchange::<R, _>(&self.address, timeout, &mut self.is_broken, call).await;
         if let Some((net, options)) = self.sasl_check.take()
             && matches!(result, Err(ClientError::Call { source: CallError::Closed | CallError::Io(_), .. }))
             && let Some(error) = Box::pin(Dialer::new(&*net, &self.address, &options).missing_sasl_error()).await
@@ -181,8 +183,7 @@ impl BrokerConnection {
     /// Fails if the request cannot be encoded or cannot be written within the request timeout.
     pub async fn send<R: Request>(&mut self, request: &R, version: i16) -> Result<(), ClientError> {
         let BrokerConnection { address, connection, request_timeout, is_broken, .. } = self;
-        let sent = with_timeout::<R, _>(address, *request_timeout, connection.send(request, version)).await;
-        sent.inspect_err(|_| *is_broken = true)
+        exchange::<R, _>(address, *request_timeout, is_broken, connection.send(request, version)).await
     }
 
     /// Sends a request to which the broker does not respond, such as Produce with `acks=0`.
@@ -192,20 +193,18 @@ impl BrokerConnection {
     /// Fails if the request cannot be encoded or cannot be written within the request timeout.
     pub async fn send_one_way<R: Request>(&mut self, request: &R, version: i16) -> Result<(), ClientError> {
         let BrokerConnection { address, connection, request_timeout, is_broken, .. } = self;
-        let sent = with_timeout::<R, _>(address, *request_timeout, connection.send_one_way(request, version)).await;
-        sent.inspect_err(|_| *is_broken = true)
+        exchange::<R, _>(address, *request_timeout, is_broken, connection.send_one_way(request, version)).await
     }
 
-    /// Reads the response to the oldest in-flight request sent with [`BrokerConnection::send`]. Not cancellation safe:
-    /// dropping the future can leave a partial response in the stream.
+    /// Reads the response to the oldest in-flight request sent with [`BrokerConnection::send`]. Dropping the future
+    /// breaks the connection.
     ///
     /// # Errors
     ///
     /// Fails if no request is in flight, the request timeout expires, or the response cannot be read or decoded.
     pub async fn receive<R: Request>(&mut self, version: i16) -> Result<R::Response, ClientError> {
         let BrokerConnection { address, connection, request_timeout, is_broken, .. } = self;
-        let received = with_timeout::<R, _>(address, *request_timeout, connection.receive::<R>(version)).await;
-        received.inspect_err(|_| *is_broken = true)
+        exchange::<R, _>(address, *request_timeout, is_broken, connection.receive::<R>(version)).await
     }
 }
 
@@ -216,14 +215,18 @@ fn api_name<R>() -> &'static str {
     name.strip_suffix("Request").unwrap_or(name)
 }
 
-async fn with_timeout<R: Request, T>(
+/// Runs I/O on a connection with a timeout. Sets `is_broken` if the I/O fails or the future is dropped before it ends.
+async fn exchange<R: Request, T>(
     address: &HostPort,
     timeout: Duration,
+    is_broken: &mut bool,
     call: impl Future<Output = Result<T, CallError>>,
 ) -> Result<T, ClientError> {
-    let api = api_name::<R>();
-    match tokio::time::timeout(timeout, call).await {
+    let (api, was_broken) = (api_name::<R>(), std::mem::replace(is_broken, true));
+    let result = match tokio::time::timeout(timeout, call).await {
         Ok(result) => result.map_err(|source| ClientError::Call { address: address.clone(), api, source }),
         Err(_) => Err(ClientError::Timeout { address: address.clone(), api, within: timeout }),
-    }
+    };
+    *is_broken = was_broken || result.is_err();
+    result
 }

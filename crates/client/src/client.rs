@@ -38,26 +38,62 @@ pub struct Client {
     brokers: BTreeMap<i32, HostPort>,
     controller_id: i32,
     connections: BTreeMap<i32, BrokerConnection>,
+    /// The function that replaces the advertised address of each broker.
+    router: Option<fn(i32) -> HostPort>,
+    /// The longest throttle time in a Produce or Fetch response since the last call of [`Client::take_throttle`].
+    pub(crate) throttle_ms: i32,
 }
 
 impl Client {
     /// Creates a client without connecting to any broker.
     pub fn new(net: Arc<dyn Net>, bootstrap: Vec<HostPort>, options: ClientOptions) -> Self {
         let (brokers, connections) = (BTreeMap::new(), BTreeMap::new());
-        Client { net, options, bootstrap, bootstrap_connection: None, brokers, controller_id: -1, connections }
+        let (bootstrap_connection, controller_id, router, throttle_ms) = (None, -1, None, 0);
+        Client {
+            net,
+            options,
+            bootstrap,
+            bootstrap_connection,
+            brokers,
+            controller_id,
+            connections,
+            router,
+            throttle_ms,
+        }
+    }
+
+    /// Makes the client connect to `router(id)` instead of the address that a broker advertises.
+    pub fn with_router(self, router: fn(i32) -> HostPort) -> Self {
+        Client { router: Some(router), ..self }
+    }
+
+    /// Returns the address at which this client reaches the broker `id`.
+    pub fn route(&self, id: i32, advertised: &HostPort) -> HostPort {
+        self.router.map_or_else(|| advertised.clone(), |router| router(id))
+    }
+
+    /// Returns the longest time for which a broker has throttled a producer or fetcher since the last call (KIP-219).
+    pub fn take_throttle(&mut self) -> Duration {
+        Duration::from_millis(std::mem::take(&mut self.throttle_ms).unsigned_abs().into())
+    }
+
+    /// Closes the connections on which a canceled operation has left a response unread.
+    pub fn close_busy_connections(&mut self) {
+        self.connections.retain(|_, connection| !connection.is_busy());
     }
 
     /// Creates a client with the same options whose only bootstrap server is the broker `id` at `address`. Separate
     /// clients can query several brokers concurrently, and can reach a fenced broker, which Metadata responses omit.
     pub fn for_broker(&self, id: i32, address: &HostPort) -> Client {
-        let mut client = Client::new(self.net.clone(), vec![address.clone()], self.options.clone());
-        client.brokers.insert(id, address.clone());
+        let address = self.route(id, address);
+        let mut client = Client { bootstrap: vec![address.clone()], ..self.reconfigured(self.options.clone()) };
+        client.brokers.insert(id, address);
         client
     }
 
     /// Creates a client for the same bootstrap servers with other options.
     pub fn reconfigured(&self, options: ClientOptions) -> Client {
-        Client::new(self.net.clone(), self.bootstrap.clone(), options)
+        Client { router: self.router, ..Client::new(self.net.clone(), self.bootstrap.clone(), options) }
     }
 
     /// Returns the bootstrap servers that the client was created with.
@@ -260,6 +296,7 @@ impl Client {
     }
 
     fn update_broker_address(&mut self, id: i32, address: HostPort) {
+        let address = self.route(id, &address);
         let previous = self.brokers.insert(id, address.clone());
         if previous.is_some_and(|previous| previous != address) {
             self.connections.remove(&id);

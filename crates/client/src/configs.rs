@@ -66,6 +66,21 @@ pub enum ConfigChange {
     Subtract(String, String),
 }
 
+/// Returns Kafka's name for a DescribeConfigs source ID.
+pub fn config_source_name(source: i8) -> &'static str {
+    match source {
+        1 => "DYNAMIC_TOPIC_CONFIG",
+        2 => "DYNAMIC_BROKER_CONFIG",
+        3 => "DYNAMIC_DEFAULT_BROKER_CONFIG",
+        4 => "STATIC_BROKER_CONFIG",
+        5 => "DEFAULT_CONFIG",
+        6 => "DYNAMIC_BROKER_LOGGER_CONFIG",
+        7 => "DYNAMIC_CLIENT_METRICS_CONFIG",
+        8 => "DYNAMIC_GROUP_CONFIG",
+        _ => "UNKNOWN",
+    }
+}
+
 impl Client {
     /// Returns the configs of a resource that are named in `keys`, or all of them if `keys` is `None`, in response
     /// order.

@@ -90,6 +90,10 @@ impl Connection {
         self.in_flight.is_empty() && self.stream.read(&mut [0]).now_or_never().is_some()
     }
 
+    pub(crate) fn has_requests_in_flight(&self) -> bool {
+        !self.in_flight.is_empty()
+    }
+
     /// Sends a request in the given API version and waits for the response.
     ///
     /// # Errors

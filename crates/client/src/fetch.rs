@@ -1,14 +1,16 @@
 //! The fetcher, which reads records from partition leaders and tracks the fetch position of each partition.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::fetch_response::{AbortedTransaction, PartitionData};
 use chronik_protocol::messages::{BrokerId, FetchRequest, FetchResponse};
-use chronik_protocol::records::{self, Limits, Record};
+use chronik_protocol::records::{self, Limits, Record, RecordHeader, RecordMeta};
 use tokio::time::{Instant, sleep};
 
 use crate::batches::{self, FetchedBatch};
@@ -23,8 +25,8 @@ pub type TopicPartition = (String, i32);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// The first Fetch version that identifies topics by ID instead of by name (KIP-516).
 pub(crate) const MIN_TOPIC_ID_VERSION: i16 = 13;
-/// The limit on the decompressed size of one record batch (1 GiB).
-const DECOMPRESSION_LIMITS: Limits = Limits { max_output_bytes: 1 << 30 };
+/// The default of [`Fetcher::max_decoded_bytes`].
+const MAX_DECODED_BYTES: usize = 1 << 30;
 
 /// The isolation level (`isolation.level`), which controls the visibility of transactional records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,6 +105,9 @@ pub struct Unavailability {
 pub struct Fetcher {
     /// The limits for each Fetch request.
     pub limits: FetchLimits,
+    /// The limit on the memory of the records that one poll returns. Records beyond it are left for the next poll. A
+    /// poll fails if one batch is larger than this after decompression.
+    pub max_decoded_bytes: usize,
     isolation: Isolation,
     positions: BTreeMap<TopicPartition, i64>,
     topics: BTreeMap<String, TopicInfo>,
@@ -115,7 +120,8 @@ impl Fetcher {
     /// Creates a fetcher with no assigned partitions.
     pub fn new(isolation: Isolation, limits: FetchLimits) -> Self {
         let (positions, topics, unavailable) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Fetcher { limits, isolation, positions, topics, unavailable, last_refresh: Instant::now() }
+        let (max_decoded_bytes, last_refresh) = (MAX_DECODED_BYTES, Instant::now());
+        Fetcher { limits, max_decoded_bytes, isolation, positions, topics, unavailable, last_refresh }
     }
 
     /// Sets the fetch position of a partition to `offset`, and assigns the partition if it is new.
@@ -175,6 +181,7 @@ impl Fetcher {
         }
         // Every response must be read, even after an error, so that a later request does not receive a stale response.
         let (mut fetched, mut fatal_error) = (Vec::new(), None);
+        let mut budget = DecodeBudget::new(self.max_decoded_bytes);
         for (leader, partitions, version) in sent {
             let response = match version {
                 Ok(version) => receive(client, leader, version).await,
@@ -183,7 +190,9 @@ impl Fetcher {
             if response.is_err() {
                 client.disconnect_broker(leader);
             }
-            if let Err(e) = response.and_then(|response| self.handle_response(response, leader, &mut fetched)) {
+            if let Err(e) =
+                response.and_then(|response| self.handle_response(response, leader, &mut budget, &mut fetched))
+            {
                 let reason = ApiError::from(&e);
                 match reason.is_retriable() {
                     true => partitions.into_iter().for_each(|tp| self.mark_unavailable(tp, reason.clone())),
@@ -263,6 +272,7 @@ impl Fetcher {
         &mut self,
         response: FetchResponse,
         leader: i32,
+        budget: &mut DecodeBudget,
         fetched: &mut Vec<FetchedPartition>,
     ) -> Result<(), ClientError> {
         check_error(response.error_code, None)?;
@@ -275,7 +285,7 @@ impl Fetcher {
                 },
             };
             for data in topic.partitions {
-                let part = self.handle_partition(&name, data, leader)?;
+                let part = self.handle_partition(&name, data, leader, budget)?;
                 let tp = (part.topic.clone(), part.partition);
                 match &part.result {
                     Err(e) if e.is_retriable() => self.mark_unavailable(tp, e.clone()),
@@ -331,6 +341,7 @@ impl Fetcher {
         topic: &str,
         data: PartitionData,
         broker: i32,
+        budget: &mut DecodeBudget,
     ) -> Result<FetchedPartition, ClientError> {
         let end = match self.isolation {
             Isolation::ReadCommitted if data.last_stable_offset >= 0 => data.last_stable_offset,
@@ -348,8 +359,8 @@ impl Fetcher {
         let Some(position) = self.positions.get_mut(&(topic.to_owned(), partition)) else {
             return Ok(fetched(Ok(Vec::new())));
         };
-        let fetched_records =
-            decode_batches(data.records.unwrap_or_default(), position, aborted, broker).map_err(|e| {
+        let fetched_records = decode_batches(data.records.unwrap_or_default(), position, aborted, broker, budget)
+            .map_err(|e| {
                 ClientError::Records(format!(
                     "cannot decode the records of {topic}-{partition} at offset {position}: {e}"
                 ))
@@ -359,24 +370,82 @@ impl Fetcher {
 }
 
 async fn receive(client: &mut Client, leader: i32, version: i16) -> Result<FetchResponse, ClientError> {
-    client.broker(leader).await?.receive::<FetchRequest>(version).await
+    let response = client.broker(leader).await?.receive::<FetchRequest>(version).await?;
+    client.throttle_ms = client.throttle_ms.max(response.throttle_time_ms);
+    Ok(response)
 }
 
-/// Decodes the records at or after `position` from the complete batches in `bytes`, and advances `position` past those
-/// batches. Skips control batches and the records of the `aborted` transactions.
+/// The memory that the decoded records of one poll may use.
+pub(crate) struct DecodeBudget {
+    max_bytes: usize,
+    used_bytes: usize,
+}
+
+impl DecodeBudget {
+    fn new(max_bytes: usize) -> Self {
+        DecodeBudget { max_bytes, used_bytes: 0 }
+    }
+
+    /// Fails if the headers of one record would exceed the budget. A header needs two bytes in a batch, and many times
+    /// that in memory.
+    fn check_headers(&self, header: &BatchHeader, body: &[u8]) -> Result<(), String> {
+        let mut count = 0;
+        let visit = |meta: RecordMeta| {
+            count = count.max(meta.headers);
+            ControlFlow::Continue(())
+        };
+        records::walk(header, body, Limits { max_output_bytes: self.max_bytes }, visit).map_err(|e| e.to_string())?;
+        if count * size_of::<RecordHeader>() > self.max_bytes {
+            return Err(format!("a record has too many headers ({count})"));
+        }
+        Ok(())
+    }
+
+    fn charge(&mut self, record: &Record) {
+        let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+        let headers = record.headers.iter().map(|h| size_of::<RecordHeader>() + h.key.len() + len(&h.value));
+        self.used_bytes += size_of::<FetchedRecord>() + len(&record.key) + len(&record.value) + headers.sum::<usize>();
+    }
+
+    fn is_exhausted(&self) -> bool {
+        self.used_bytes >= self.max_bytes
+    }
+}
+
+impl Default for DecodeBudget {
+    fn default() -> Self {
+        DecodeBudget::new(MAX_DECODED_BYTES)
+    }
+}
+
+/// Decodes the records at or after `position` from the complete batches in `bytes`, and advances `position` past them.
+/// Skips control batches and the records of the `aborted` transactions. Stops early if `budget` is exhausted.
 pub(crate) fn decode_batches(
     bytes: Bytes,
     position: &mut i64,
     aborted: Vec<AbortedTransaction>,
     broker: i32,
+    budget: &mut DecodeBudget,
 ) -> Result<Vec<FetchedRecord>, String> {
     let mut fetched_records = Vec::new();
     for FetchedBatch { header, body, is_visible } in batches::split(bytes, aborted)? {
+        if budget.is_exhausted() {
+            break;
+        }
         if is_visible {
-            let records = records::iterate(&header, &body, DECOMPRESSION_LIMITS);
+            // The check decompresses the batch a second time, which only a caller with a tight budget needs.
+            if budget.max_bytes < MAX_DECODED_BYTES {
+                budget.check_headers(&header, &body)?;
+            }
+            let records = records::iterate(&header, &body, Limits { max_output_bytes: budget.max_bytes });
             for record in records.map_err(|e| e.to_string())? {
                 let record = record.map_err(|e| e.to_string())?;
                 if record.offset >= *position {
+                    if budget.is_exhausted() {
+                        *position = record.offset.0;
+                        return Ok(fetched_records);
+                    }
+                    budget.charge(&record);
                     let log_append_time = header.is_log_append_time();
                     fetched_records.push(FetchedRecord {
                         record,
@@ -421,7 +490,8 @@ mod tests {
             AbortedTransaction::default().with_producer_id(*producer).with_first_offset(*first)
         });
         let fetched_records =
-            decode_batches(bytes.concat().into(), position, aborted.collect(), 1).expect("the batches should decode");
+            decode_batches(bytes.concat().into(), position, aborted.collect(), 1, &mut DecodeBudget::default())
+                .expect("the batches should decode");
         fetched_records.iter().map(|record| record.offset.0).collect()
     }
 

@@ -65,7 +65,7 @@ pub use chronik_security::sasl::Mechanism;
 pub use chronik_tls::{ClientTls, Connector};
 pub use client::Client;
 pub use cluster::{ClusterDescription, EndpointType, NodeInfo, Quorum, QuorumMember};
-pub use configs::{ConfigChange, ConfigEntry, Resource, ResourceType};
+pub use configs::{ConfigChange, ConfigEntry, Resource, ResourceType, config_source_name};
 pub use connection::{CallError, Connection};
 pub use elections::ElectionType;
 pub use error::{ApiError, ClientError};

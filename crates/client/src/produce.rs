@@ -394,6 +394,7 @@ impl Producer {
             return Ok(partitions.iter().map(|partition| (*partition, Ok(-1))).collect());
         }
         let response: ProduceResponse = broker.call_at(&request, version, self.options.delivery_timeout).await?;
+        client.throttle_ms = client.throttle_ms.max(response.throttle_time_ms);
         let responses = response.responses.into_iter().flat_map(|t| t.partition_responses);
         Ok(responses.map(|p| (p.index, partition_result(&p))).collect())
     }

@@ -6,7 +6,7 @@ use chronik_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest};
 
 use crate::client::Client;
 use crate::error::{ClientError, check_error};
-use crate::fetch::{FetchLimits, FetchedRecord, MIN_TOPIC_ID_VERSION, decode_batches};
+use crate::fetch::{DecodeBudget, FetchLimits, FetchedRecord, MIN_TOPIC_ID_VERSION, decode_batches};
 use crate::metadata::topic_name;
 use crate::offsets::OffsetSpec;
 
@@ -37,7 +37,8 @@ impl Client {
             let data = data.ok_or(ClientError::IncompleteResponse("Fetch"))?;
             check_error(data.error_code, None)?;
             let before = position;
-            let records = decode_batches(data.records.unwrap_or_default(), &mut position, Vec::new(), -1);
+            let bytes = data.records.unwrap_or_default();
+            let records = decode_batches(bytes, &mut position, Vec::new(), -1, &mut DecodeBudget::default());
             records.map_err(ClientError::Records)?.into_iter().for_each(&mut visit);
             if position == before {
                 return Err(ClientError::IncompleteResponse("Fetch"));

@@ -68,6 +68,8 @@ pub struct BrokerConfig {
     pub http_listener: Option<HostPort>,
     /// The last port that the HTTP server tries if the port in `http_listener` is in use.
     pub http_last_port: u16,
+    /// `http.api.enable`
+    pub is_http_api_enabled: bool,
     /// `http.allowed.hosts`
     pub http_allowed_hosts: Vec<String>,
     /// Index into `listeners` of the listener named by `http.security.listener.name`. That listener always requires
@@ -287,6 +289,7 @@ impl BrokerConfig {
             listeners,
             http_listener,
             http_last_port: http_last_port.unwrap_or(0),
+            is_http_api_enabled: settings.bool("http.api.enable"),
             http_allowed_hosts: settings.list("http.allowed.hosts").unwrap_or_default(),
             http_security_listener,
             delegation_tokens: sasl::delegation_tokens(settings),
@@ -384,6 +387,16 @@ impl BrokerConfig {
         let has_client_listener = || self.listeners.iter().filter(|listener| !listener.controller).count() > 1;
         self.listeners.get(listener).is_some_and(|listener| listener.controller)
             || self.inter_broker.brokers.index == Some(listener) && has_client_listener()
+    }
+
+    /// Returns the index of the listener whose users apply to the HTTP API. Unless `http.security.listener.name` is
+    /// set, this is a listener for clients, and one that authenticates them if there is any.
+    pub fn http_api_listener(&self) -> usize {
+        let preference = |index: &usize| {
+            let listener = &self.listeners[*index];
+            (listener.controller, !listener.authenticates(), self.is_internal_listener(*index), listener.sasl.is_none())
+        };
+        self.http_security_listener.or_else(|| (0..self.listeners.len()).min_by_key(preference)).unwrap_or(0)
     }
 
     /// Returns a warning for each security setting that has no effect because a setting that it depends on is missing.

@@ -35,14 +35,21 @@ pub enum PeerRequestType {
     /// Asks for the Raft messages that the receiver cannot send, because it cannot connect to the sender. The payload
     /// is the sender's directory ID. [`put_polled`] defines the response.
     Poll,
+    /// Turns the connection into that of an HTTP client which the sender has authenticated. The payload identifies the
+    /// client, and only Kafka requests may follow.
+    Relay,
+    /// Asks for a report on the receiver's state, traffic or logs, for the HTTP API.
+    Report,
 }
 
-const REQUEST_TYPES: [PeerRequestType; 5] = [
+const REQUEST_TYPES: [PeerRequestType; 7] = [
     PeerRequestType::Discovery,
     PeerRequestType::Raft,
     PeerRequestType::Controller,
     PeerRequestType::Chunk,
     PeerRequestType::Poll,
+    PeerRequestType::Relay,
+    PeerRequestType::Report,
 ];
 
 /// A part of a large Raft message, such as a snapshot. Chunks are sent in order.

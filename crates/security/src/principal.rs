@@ -32,6 +32,11 @@ impl Principal {
         (!kind.is_empty() && !name.is_empty()).then(|| Principal { kind: kind.to_owned(), name: name.to_owned() })
     }
 
+    /// Parses what a person has typed: `TYPE:NAME`, or a bare name, which means `User:NAME`.
+    pub fn parse_or_user(text: &str) -> Option<Self> {
+        if text.is_empty() || text.contains(':') { Principal::parse(text) } else { Some(Principal::user(text)) }
+    }
+
     /// Returns whether `text` is this principal in `Type:name` form.
     pub fn matches_str(&self, text: &str) -> bool {
         text.split_once(':') == Some((&self.kind, &self.name))

@@ -38,8 +38,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tls",
         ],
     ),
-    ("cli", &["client", "config", "env", "metadata", "protocol", "security", "storage"]),
-    ("chronik", &["allocator", "broker", "cli", "config", "env", "tls"]),
+    ("views", &["client", "config", "env", "metadata", "protocol"]),
+    ("api", &["broker", "client", "config", "env", "metadata", "protocol", "security", "views"]),
+    ("cli", &["client", "config", "env", "metadata", "protocol", "security", "storage", "views"]),
+    ("chronik", &["allocator", "api", "broker", "cli", "config", "env", "tls"]),
 ];
 /// Development crates, which are not part of the released binary.
 const DEVELOPMENT: &[&str] = &["bench", "sim", "xtask"];

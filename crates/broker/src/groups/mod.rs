@@ -502,6 +502,17 @@ impl Groups {
         listing.ok().flatten()
     }
 
+    /// Returns the IDs and state names of the groups that are rebalancing. Such groups are always loaded.
+    pub(crate) fn rebalancing(&self) -> Vec<(String, String)> {
+        let loaded: Vec<_> = self.loaded.lock().iter().map(|(id, group)| (id.clone(), group.clone())).collect();
+        let states = loaded.into_iter().map(|(id, loaded)| match &loaded.state.lock().group {
+            AnyGroup::Classic(group) => (id, group.state().name()),
+            AnyGroup::Consumer(group) => (id, group.state().name()),
+        });
+        let rebalancing = states.filter(|(_, state)| !matches!(*state, "Stable" | "Empty" | "Dead"));
+        rebalancing.map(|(id, state)| (id.to_string(), state.to_owned())).collect()
+    }
+
     pub(crate) fn loaded_count(&self) -> usize {
         self.loaded.lock().len()
     }

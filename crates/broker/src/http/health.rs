@@ -15,12 +15,16 @@ const MAX_NAMED_PARTITIONS: usize = 100;
 /// Returns 503 with the reason if the broker rejects writes, is starting or stopping, is fenced or isolated, or has not
 /// caught up since it started.
 pub(super) fn readiness(broker: &MonitoredBroker) -> (StatusCode, String) {
-    let disk_reason = broker.dir.health().unready_reason();
-    let reason = disk_reason.or(broker.state.get().unready_reason());
-    match reason.map(str::to_owned).or_else(|| catching_up_reason(broker)) {
+    match unready_reason(broker) {
         Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
         None => (StatusCode::OK, "ready\n".to_owned()),
     }
+}
+
+/// Returns the reason why `/readyz` fails, if it does.
+pub(super) fn unready_reason(broker: &MonitoredBroker) -> Option<String> {
+    let reason = broker.dir.health().unready_reason().or(broker.state.get().unready_reason());
+    reason.map(str::to_owned).or_else(|| catching_up_reason(broker))
 }
 
 /// Returns what the broker is waiting for, unless it has caught up once. A replica that falls behind later must not

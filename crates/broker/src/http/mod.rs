@@ -1,9 +1,13 @@
-//! The HTTP server for health checks (`/livez`, `/readyz`, `/safe-to-stop`) and Prometheus metrics (`/metrics`).
+//! The HTTP server. It serves health checks (`/livez`, `/readyz`, `/safe-to-stop`) and Prometheus metrics (`/metrics`)
+//! itself, and passes all other requests to the routes of the HTTP API and the console.
 
+mod activity;
 mod caller;
 mod cluster;
 mod exposition;
+mod gateway;
 mod health;
+mod lag;
 mod node;
 mod partitions;
 mod quorum;
@@ -13,7 +17,7 @@ mod server;
 mod snapshot;
 
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
 use axum::extract::{Request, State};
@@ -24,11 +28,19 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use chronik_env::{Env, net, task};
 use chronik_quorum::ControllerHandle;
-use tokio::sync::Mutex;
+use chronik_security::acl::{CLUSTER_NAME, Operation, ResourceType};
+use hyper::service::Service;
+use hyper_util::service::TowerToHyperService;
+use tokio::sync::{Mutex, oneshot};
 
-use self::caller::Caller;
+use self::activity::Activity;
+pub use self::activity::{
+    Lag, LagAmount, LagSample, NodeStatus, Rates, ReplicaActivity, Report, ReportQuery, TopicActivity, TrafficSample,
+};
+pub use self::caller::{AuthError, Caller, Credentials, HttpConnection, Login, Permissions};
 use self::exposition::Format;
-use self::snapshot::AppendTimes;
+pub use self::gateway::Gateway;
+use self::lag::AppendTimes;
 use crate::audit::Audit;
 use crate::backpressure::{RequestMemory, ResponseMemory};
 use crate::directory::DataDir;
@@ -67,25 +79,43 @@ pub(crate) struct MonitoredBroker {
     pub(crate) state: SharedState,
     /// Whether a readiness probe has found all of this broker's replicas in sync.
     pub(crate) has_caught_up: AtomicBool,
-    /// The record append times that the previous scrape looked up, cached for computing consumer lag in seconds.
     pub(crate) append_times: parking_lot::Mutex<AppendTimes>,
 }
 
-/// The state of the HTTP server. It is empty until the broker has loaded the cluster metadata.
-pub(crate) type HttpState = Arc<OnceLock<Arc<MonitoredBroker>>>;
+/// The state of the HTTP server, which startup fills in.
+#[derive(Default)]
+pub(crate) struct HttpState {
+    /// The broker, once it has loaded the cluster metadata.
+    pub(crate) broker: OnceLock<Arc<MonitoredBroker>>,
+    /// The routes of the API and the console. They are built on first use, so that they cost nothing until then.
+    extension: OnceLock<LazyLock<Router, Box<dyn FnOnce() -> Router + Send>>>,
+}
+
+impl HttpState {
+    /// Starts the activity reports, and passes requests for unknown paths to the router that `routes` returns.
+    pub(crate) fn extend(&self, network: &Arc<Network>, routes: fn(Gateway) -> Router) {
+        if let Some(broker) = self.broker.get() {
+            self.extension.get_or_init(|| {
+                let gateway = Gateway::new(network.clone(), Activity::start(network, broker.clone()));
+                LazyLock::new(Box::new(move || routes(gateway)))
+            });
+        }
+    }
+}
 
 /// The response of all endpoints except `/livez` until the cluster metadata is loaded.
 const STARTING: (StatusCode, &str) = (StatusCode::SERVICE_UNAVAILABLE, "starting: waiting for cluster metadata\n");
 
 /// Spawns a task that serves HTTP until the broker stops.
-pub(crate) fn serve(network: &Arc<Network>, broker: &HttpState, listener: Box<dyn net::Listener>) {
+pub(crate) fn serve(network: &Arc<Network>, state: &Arc<HttpState>, listener: Box<dyn net::Listener>) {
     let routes = Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
         .route("/safe-to-stop", get(safe_to_stop))
         .route("/metrics", get(metrics))
+        .fallback(extension)
         .layer(middleware::from_fn_with_state(network.clone(), check_host))
-        .with_state(broker.clone());
+        .with_state(state.clone());
     let shared = network.clone();
     network.stop.spawn(&*network.env.tasks, Box::pin(async move { server::accept(&shared, listener, routes).await }));
 }
@@ -106,41 +136,70 @@ async fn livez() -> &'static str {
     "ok\n"
 }
 
-async fn readyz(State(broker): State<HttpState>) -> Response {
-    broker.get().map_or_else(|| STARTING.into_response(), |broker| health::readiness(broker).into_response())
+async fn readyz(State(state): State<Arc<HttpState>>) -> Response {
+    state.broker.get().map_or_else(|| STARTING.into_response(), |broker| health::readiness(broker).into_response())
 }
 
 async fn safe_to_stop(
-    State(broker): State<HttpState>,
-    Extension(caller): Extension<Option<Caller>>,
+    State(state): State<Arc<HttpState>>,
+    Extension(connection): Extension<HttpConnection>,
     headers: HeaderMap,
 ) -> Response {
-    let Some(broker) = broker.get() else { return STARTING.into_response() };
-    match deny(broker, caller, &headers, "GET /safe-to-stop").await {
+    let Some(broker) = state.broker.get() else { return STARTING.into_response() };
+    match deny(broker, &connection, &headers, "GET /safe-to-stop").await {
         Some(denial) => denial,
         None => health::stop_safety(broker).await.into_response(),
     }
 }
 
-/// Returns the error response if the caller may not see the names of topics and groups.
+/// Returns the error response if `http.security.listener.name` is set and the client lacks Describe permission on the
+/// cluster. `request` names the endpoint in the audit log.
 async fn deny(
     broker: &MonitoredBroker,
-    caller: Option<Caller>,
+    connection: &HttpConnection,
     headers: &HeaderMap,
     request: &'static str,
 ) -> Option<Response> {
-    let status = caller?.authorize(headers, broker.controller.image(), request).await.err()?;
+    broker.settings.config().http_security_listener?;
+    let may_describe = |caller: &Caller| {
+        let permissions = caller.permissions(broker.controller.image(), request);
+        permissions.authorize(Operation::Describe, ResourceType::Cluster, CLUSTER_NAME)
+    };
+    let status = match connection.authenticate(Credentials::from_headers(headers)).await {
+        Ok(caller) if may_describe(&caller) => return None,
+        Ok(_) => StatusCode::FORBIDDEN,
+        Err(AuthError::RateLimited) => StatusCode::TOO_MANY_REQUESTS,
+        Err(AuthError::Missing | AuthError::Invalid) => StatusCode::UNAUTHORIZED,
+    };
     let body = "this endpoint requires an authenticated user with Describe permission on the cluster\n";
     Some((status, [(header::WWW_AUTHENTICATE, "Basic realm=\"chronik\"")], body).into_response())
 }
 
+/// Handles a request for the API or the console on a bulk thread, because it can take milliseconds of CPU time.
+async fn extension(
+    State(state): State<Arc<HttpState>>,
+    Extension(connection): Extension<HttpConnection>,
+    request: Request,
+) -> Response {
+    let (respond, response) = oneshot::channel();
+    // The task runs to its end even if the client disconnects, so that a client cannot avoid its quotas that way.
+    connection.network.env.tasks.spawn_bulk(Box::pin(async move {
+        let Some(routes) = state.extension.get().map(|routes| Router::clone(routes)) else { return };
+        let Ok(response) = TowerToHyperService::new(routes).call(request).await;
+        drop(respond.send(response));
+    }));
+    response
+        .await
+        .unwrap_or_else(|_| (StatusCode::SERVICE_UNAVAILABLE, "this node is starting or stopping\n").into_response())
+}
+
 async fn metrics(
-    State(broker): State<HttpState>,
-    Extension(caller): Extension<Option<Caller>>,
+    State(state): State<Arc<HttpState>>,
+    Extension(connection): Extension<HttpConnection>,
     headers: HeaderMap,
 ) -> Response {
-    let Some(broker) = broker.get() else { return STARTING.into_response() };
-    if let Some(denial) = deny(broker, caller, &headers, "GET /metrics").await {
+    let Some(broker) = state.broker.get() else { return STARTING.into_response() };
+    if let Some(denial) = deny(broker, &connection, &headers, "GET /metrics").await {
         return denial;
     }
     let format = Format::from_accept_header(headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()));

@@ -11,7 +11,7 @@ use chronik_protocol::types::BrokerId;
 
 use super::exposition::{Exposition, Format};
 use super::snapshot::Snapshot;
-use super::{MonitoredBroker, cluster, node, partitions, quorum, requests};
+use super::{MonitoredBroker, cluster, lag, node, partitions, quorum, requests};
 use crate::state::Session;
 
 /// The metadata and the roles of this node, which are read once so that all metrics of a scrape agree on them.
@@ -54,10 +54,9 @@ impl<'a> Scrape<'a> {
         }
     }
 
-    /// Returns whether this broker reports as the partition's leader. A broker whose metadata cannot advance does not,
-    /// because its successor reports the same partition.
+    /// Returns whether this broker reports as the partition's leader.
     pub(super) fn leads(&self, partition: &Partition) -> bool {
-        partition.leader == self.node_id && !matches!(self.session, Session::Isolated | Session::FencedForDisk)
+        partition.leader == self.node_id && lag::reports_as_leader(self.session)
     }
 
     /// Returns the topic's `min.insync.replicas`.

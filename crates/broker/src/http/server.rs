@@ -14,13 +14,13 @@ use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep};
 use tracing::debug;
 
-use super::caller::Caller;
+use super::caller::{AuthLimits, HttpConnection};
 use crate::log_limit::log_limited;
-use crate::network::{self, AuthRateLimiter, Network};
+use crate::network::{self, Network};
 use crate::origin::Origin;
 
 /// The maximum number of concurrent HTTP connections. At the limit, a new connection evicts the oldest connection of
@@ -28,21 +28,22 @@ use crate::origin::Origin;
 const MAX_CONNECTIONS: usize = 128;
 /// The maximum number of HTTP connections per IP address if `http.security.listener.name` is set. Further connections
 /// are closed.
-const MAX_CONNECTIONS_PER_IP: usize = 8;
-/// The maximum size of an HTTP request line and headers. Requests have no body.
+const MAX_CONNECTIONS_PER_IP: usize = 32;
+/// The maximum size of an HTTP request line and headers.
 const MAX_HEAD_BYTES: usize = 64 * 1024;
-/// The HTTP connection timeout. It limits the time from a request's first byte to its response's first byte. It also
-/// limits the time from then until the next request. It exceeds `SCRAPE_TIMEOUT`, so that a slow scrape gets a partial
-/// response instead of a disconnect.
+/// The HTTP connection timeout. It limits the time from a request's first byte to its response's first byte, the time
+/// to send each part of a response, and the time until the next part or request. It exceeds `SCRAPE_TIMEOUT`, so that a
+/// slow scrape gets a partial response instead of a disconnect.
 const IO_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs the accept loop. Never returns.
 pub(super) async fn accept(network: &Arc<Network>, mut listener: Box<dyn Listener>, routes: Router) {
-    let (mut rate_limiter, auth_lock) = (AuthRateLimiter::default(), Arc::<Mutex<()>>::default());
+    let limits = Arc::<AuthLimits>::default();
     // The open connections, oldest first, each as its peer's IP address and a channel sender. Removing an entry drops
     // the sender, which closes the connection.
     let mut open = VecDeque::<(IpAddr, oneshot::Sender<()>)>::new();
-    let security = network.settings.config().http_security_listener;
+    let config = network.settings.config();
+    let (is_secured, user_listener) = (config.http_security_listener.is_some(), config.http_api_listener());
     loop {
         let incoming = match listener.accept().await {
             Ok(incoming) => incoming,
@@ -59,13 +60,14 @@ pub(super) async fn accept(network: &Arc<Network>, mut listener: Box<dyn Listene
         };
         let peer = incoming.peer();
         open.retain(|(_, handle)| !handle.is_closed());
-        if security.is_some() {
+        if is_secured {
+            let mut rate_limiter = limits.rate.lock();
             let ip_count = open.iter().filter(|(ip, _)| *ip == peer.ip()).count();
             if ip_count >= MAX_CONNECTIONS_PER_IP || rate_limiter.is_limited(peer.ip()) {
                 continue;
             }
-            // Every connection counts against the rate limit because each can be a password guess. Legitimate clients
-            // stay far below the limit.
+            // Every connection counts against the rate limit because each can cost a TLS handshake. Legitimate
+            // clients stay far below the limit.
             rate_limiter.charge(peer.ip());
         }
         if open.len() == MAX_CONNECTIONS {
@@ -74,15 +76,16 @@ pub(super) async fn accept(network: &Arc<Network>, mut listener: Box<dyn Listene
         }
         let (handle, evicted) = oneshot::channel();
         open.push_back((peer.ip(), handle));
-        let origin = security.map(|listener| Origin::new(peer, incoming.local(), listener, 0));
-        let caller = origin.map(|origin| Caller { network: network.clone(), origin, auth_lock: auth_lock.clone() });
+        let origin = Origin::new(peer, incoming.local(), user_listener, 0);
+        let connection =
+            HttpConnection { network: network.clone(), origin, chain: Arc::default(), limits: limits.clone() };
         let (routes, mut stop) = (routes.clone(), network.stop.clone());
         let served = Box::pin(async move {
             tokio::select! {
                 biased;
                 () = stop.wait() => {}
                 _ = evicted => {}
-                served = serve(incoming, caller, routes) => served.unwrap_or_else(|e| debug!(%peer, "HTTP connection lost: {e}")),
+                served = serve(incoming, connection, routes) => served.unwrap_or_else(|e| debug!(%peer, "HTTP connection lost: {e}")),
             }
         });
         // Serve the HTTP connection on a worker thread. The thread that runs the controller and the metadata quorum
@@ -92,14 +95,15 @@ pub(super) async fn accept(network: &Arc<Network>, mut listener: Box<dyn Listene
     }
 }
 
-async fn serve(incoming: Box<dyn Incoming>, mut caller: Option<Caller>, routes: Router) -> io::Result<()> {
+async fn serve(incoming: Box<dyn Incoming>, mut connection: HttpConnection, routes: Router) -> io::Result<()> {
     let mut stream = incoming.into_stream()?;
-    if let Some(Caller { network, origin, .. }) = &mut caller {
-        (stream, _) = network::tls_handshake(network, stream, origin).await.ok_or(io::ErrorKind::PermissionDenied)?;
+    if connection.has_tls() {
+        let handshake = network::tls_handshake(&connection.network, stream, &mut connection.origin).await;
+        (stream, *connection.chain.lock()) = handshake.ok_or(io::ErrorKind::PermissionDenied)?;
     }
     let mut server = http1::Builder::new();
-    server.keep_alive(caller.is_none()).max_buf_size(MAX_HEAD_BYTES);
-    let service = TowerToHyperService::new(routes.layer(Extension(caller)));
+    server.max_buf_size(MAX_HEAD_BYTES);
+    let service = TowerToHyperService::new(routes.layer(Extension(connection)));
     server.serve_connection(TokioIo::new(TimeoutStream::new(stream)), service).await.map_err(io::Error::other)
 }
 
@@ -109,11 +113,14 @@ struct TimeoutStream {
     deadline: Pin<Box<Sleep>>,
     /// Whether a request is being received. Further bytes of that request do not extend the deadline.
     in_request: bool,
+    /// Whether bytes have been written since the last flush.
+    has_unflushed_bytes: bool,
 }
 
 impl TimeoutStream {
     fn new(stream: Box<dyn Stream>) -> Self {
-        TimeoutStream { stream, deadline: Box::pin(tokio::time::sleep(IO_TIMEOUT)), in_request: true }
+        let deadline = Box::pin(tokio::time::sleep(IO_TIMEOUT));
+        TimeoutStream { stream, deadline, in_request: true, has_unflushed_bytes: false }
     }
 
     fn poll_deadline<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
@@ -140,6 +147,7 @@ impl AsyncWrite for TimeoutStream {
         match Pin::new(&mut *self.stream).poll_write(cx, buf) {
             Poll::Pending => self.poll_deadline(cx),
             written => {
+                self.has_unflushed_bytes = true;
                 if std::mem::take(&mut self.in_request) {
                     self.deadline.as_mut().reset(Instant::now() + IO_TIMEOUT);
                 }
@@ -149,7 +157,16 @@ impl AsyncWrite for TimeoutStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.stream).poll_flush(cx)
+        match Pin::new(&mut *self.stream).poll_flush(cx) {
+            Poll::Pending => self.poll_deadline(cx),
+            flushed => {
+                // An event stream stays open for as long as the client accepts its events.
+                if std::mem::take(&mut self.has_unflushed_bytes) {
+                    self.deadline.as_mut().reset(Instant::now() + IO_TIMEOUT);
+                }
+                flushed
+            }
+        }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

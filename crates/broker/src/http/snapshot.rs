@@ -1,25 +1,19 @@
 //! The snapshot of partition and consumer group state that one metrics scrape reports. `metrics.max.partitions` limits
 //! the number of partitions and committed offsets, which bounds label cardinality.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use chronik_metadata::Topic;
-use chronik_protocol::types::{Offset, PartitionId, TopicId};
+use chronik_protocol::types::{Offset, PartitionId};
 
-use super::MonitoredBroker;
+use super::lag::{self, Lookup};
 use super::scrape::Scrape;
 use crate::metrics::TopicTraffic;
-use crate::partitions::Partition;
 
 /// The maximum number of `lag_seconds` values computed per scrape, because each may need a disk read.
 const MAX_LAG_TIME_LOOKUPS: usize = 1_000;
 /// The maximum length of the ID of a group that has metrics. Clients choose the ID, and every sample repeats it.
 const MAX_GROUP_ID_BYTES: usize = 255;
-
-/// The append time of the oldest unconsumed record, by topic ID, partition, committed offset and lag. The time is in
-/// milliseconds since the Unix epoch, and is `None` if the lag consists only of transaction markers.
-pub(crate) type AppendTimes = HashMap<(TopicId, PartitionId, Offset, i64), Option<i64>>;
 
 pub(super) struct Snapshot<'a> {
     pub(super) topics: Vec<TopicRow<'a>>,
@@ -103,8 +97,6 @@ fn offset_range(scrape: &Scrape<'_>, topic: &Topic, index: PartitionId) -> Optio
 
 fn group_rows<'a>(scrape: &'a Scrape<'_>) -> (Vec<GroupRow<'a>>, u64) {
     let Scrape { broker, image, .. } = scrape;
-    let mut lag_times =
-        LagTimes { previous: std::mem::take(&mut *broker.append_times.lock()), current: HashMap::new() };
     let mut budget = broker.settings.config().max_metric_partitions;
     let mut lookups_left = MAX_LAG_TIME_LOOKUPS;
     let mut omitted = 0;
@@ -120,18 +112,17 @@ fn group_rows<'a>(scrape: &'a Scrape<'_>) -> (Vec<GroupRow<'a>>, u64) {
         let offsets = group.offsets().iter().filter_map(|committed| {
             let topic = image.topic_by_id(committed.topic_id)?;
             let bounds = offset_range(scrape, topic, committed.partition);
-            // The committed offset can be past the end of a partition that was recreated or truncated.
-            let lag = bounds.map(|(_, end)| end.0.saturating_sub(committed.offset.0).max(0));
-            let lag_seconds = match lag {
+            let lag = bounds.map(|(_, end)| lag::unread_offsets(committed.offset, end));
+            let lag_seconds = match bounds {
                 None => None,
-                Some(0) => Some(0.0),
-                _ if lookups_left == 0 => {
+                Some(_) if lag == Some(0) => Some(0.0),
+                Some(_) if lookups_left == 0 => {
                     omitted += 1;
                     None
                 }
-                Some(lag) => {
+                Some((_, end)) => {
                     lookups_left -= 1;
-                    lag_times.seconds(broker, topic, committed.partition, committed.offset, lag)
+                    lag::seconds(broker, (topic, committed.partition), (committed.offset, end), Lookup::AnyLog)
                 }
             };
             let (index, offset) = (committed.partition, committed.offset);
@@ -145,43 +136,5 @@ fn group_rows<'a>(scrape: &'a Scrape<'_>) -> (Vec<GroupRow<'a>>, u64) {
         };
         rows.push(GroupRow { id, members, offsets });
     }
-    *broker.append_times.lock() = lag_times.current;
     (rows, omitted)
-}
-
-/// A cache of the append times of the oldest record that each consumer group has not consumed.
-struct LagTimes {
-    /// The append times of the records at committed offsets, cached from the previous metrics scrape to compute
-    /// consumer lag in seconds.
-    previous: AppendTimes,
-    current: AppendTimes,
-}
-
-impl LagTimes {
-    fn seconds(
-        &mut self,
-        broker: &MonitoredBroker,
-        topic: &Topic,
-        index: PartitionId,
-        offset: Offset,
-        lag: i64,
-    ) -> Option<f64> {
-        let key = (topic.id, index, offset, lag);
-        let appended_ms = match (broker.partitions.get_if_open(topic.id, index), self.previous.get(&key)) {
-            (Some(partition), _) => appended_ms(&partition, offset)?,
-            // Use the cached append time for a closed log. The log has not changed, and opening it on every scrape
-            // would keep an idle log open forever.
-            (None, Some(cached)) => *cached,
-            (None, None) => appended_ms(&*broker.partitions.get_leader(topic, index).ok()?, offset)?,
-        };
-        self.current.insert(key, appended_ms);
-        Some(appended_ms.map_or(0, |ms| (broker.env.clock.wall_ms() - ms).max(0)) as f64 / 1_000.0)
-    }
-}
-
-/// Returns a value of [`AppendTimes`], or `None` if the record cannot be read.
-fn appended_ms(partition: &Partition, committed: Offset) -> Option<Option<i64>> {
-    let offsets = partition.offsets();
-    let next = partition.skip_markers(committed.max(offsets.log_start), offsets.high_watermark);
-    if next >= offsets.high_watermark { Some(None) } else { partition.appended_ms(next).map(Some) }
 }

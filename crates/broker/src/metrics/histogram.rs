@@ -42,9 +42,45 @@ impl Histogram {
     }
 }
 
+/// The bucket counts of a [`Histogram`] at the start of an interval.
+#[derive(Default)]
+pub(crate) struct HistogramWindow([u64; BOUNDS + 1]);
+
+impl HistogramWindow {
+    /// Starts a new interval. Returns the quantiles of the interval that ends, in milliseconds, or `None` if it had no
+    /// observations. As in Prometheus, a quantile is interpolated linearly within its bucket.
+    pub(crate) fn advance<const N: usize>(&mut self, histogram: &Histogram, fractions: [f32; N]) -> Option<[f32; N]> {
+        let previous = std::mem::replace(&mut self.0, histogram.buckets.each_ref().map(Counter::get));
+        let counts: [f32; BOUNDS + 1] = std::array::from_fn(|bucket| (self.0[bucket] - previous[bucket]) as f32);
+        let total = Some(counts.iter().sum::<f32>()).filter(|total| *total > 0.0)?;
+        Some(fractions.map(|fraction| {
+            let (mut rank, mut lower_ms) = (total * fraction, 0.0);
+            for (bucket, count) in counts.into_iter().enumerate() {
+                let upper_ms = (FIRST_BOUND_NS << bucket) as f32 / 1e6;
+                if rank <= count {
+                    return lower_ms + (upper_ms - lower_ms) * rank / count;
+                }
+                (rank, lower_ms) = (rank - count, upper_ms);
+            }
+            lower_ms
+        }))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn window_has_the_quantiles_of_its_own_interval() {
+        let (histogram, mut window) = (Histogram::default(), HistogramWindow::default());
+        histogram.observe(Duration::from_secs(1));
+        assert!(window.advance(&histogram, [0.5]).is_some_and(|[ms]| ms > 800.0));
+        assert_eq!(window.advance(&histogram, [0.5]), None);
+        [30, 30, 150, 150].into_iter().for_each(|us| histogram.observe(Duration::from_micros(us)));
+        let quantiles = window.advance(&histogram, [0.25, 0.75]).map(|ms| ms.map(|ms| (ms * 1e3).round()));
+        assert_eq!(quantiles, Some([25.0, 150.0]));
+    }
 
     #[test]
     fn upper_bounds_are_inclusive_and_counts_are_cumulative() {

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use chronik_metadata::Image;
 use chronik_protocol::types::TopicId;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
-use super::Histogram;
+use super::{Histogram, RateSampler};
 use crate::counter::Counter;
 
 /// The number of partitions in the responses of one API. As in Kafka, each partition counts as a request.
@@ -26,6 +26,7 @@ pub(crate) struct TopicTraffic {
     pub(crate) bytes_out: Counter,
     pub(crate) produces: RequestCounts,
     pub(crate) fetches: RequestCounts,
+    pub(crate) rates: Mutex<RateSampler>,
 }
 
 impl RequestCounts {
@@ -86,6 +87,13 @@ impl LogMetrics {
     /// Returns the topic's traffic counters, or `None` if none have been created since the broker started.
     pub(crate) fn get(&self, topic: TopicId) -> Option<Arc<TopicTraffic>> {
         self.topics.read().get(&topic).cloned()
+    }
+
+    /// Updates the rates of all topics. `elapsed` is the time since the previous call.
+    pub(crate) fn sample_rates(&self, elapsed: Duration) {
+        for traffic in self.topics.read().values() {
+            traffic.rates.lock().update([&traffic.records_in, &traffic.bytes_in, &traffic.bytes_out], elapsed);
+        }
     }
 
     /// Removes the counters of a deleted topic.

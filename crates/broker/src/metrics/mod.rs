@@ -11,8 +11,9 @@ use std::time::Duration;
 use chronik_protocol::{Encodable, api};
 use parking_lot::Mutex;
 
-pub(crate) use self::histogram::Histogram;
+pub(crate) use self::histogram::{Histogram, HistogramWindow};
 pub(crate) use self::logs::{LogMetrics, RequestCounts, TopicTraffic};
+pub(crate) use self::rate::RateSampler;
 use self::rate::RecentRate;
 use self::recent::RecentLatencies;
 pub(crate) use self::recent::WINDOW;
@@ -62,9 +63,12 @@ impl Default for Metrics {
 }
 
 impl Metrics {
+    pub(crate) fn api(&self, api_key: i16) -> Option<&ApiStats> {
+        self.requests.binary_search_by_key(&api_key, |row| row.key).ok().map(|row| &self.requests[row])
+    }
+
     pub(crate) fn record_request(&self, api_key: i16, elapsed: Duration) {
-        if let Ok(row) = self.requests.binary_search_by_key(&api_key, |row| row.key) {
-            let row = &self.requests[row];
+        if let Some(row) = self.api(api_key) {
             row.duration.observe(elapsed);
             row.recent.observe(elapsed);
         }

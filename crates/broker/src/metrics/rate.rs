@@ -1,6 +1,10 @@
 //! The recent rate of a growing total, for the gauges that Kafka reports as rates or as percentages of time.
 
+use std::time::Duration;
+
 use parking_lot::Mutex;
+
+use crate::counter::Counter;
 
 /// The minimum age of the sample from which a rate is computed. It matches Kafka's `metrics.sample.window.ms`.
 const WINDOW_MS: u64 = 30_000;
@@ -20,6 +24,22 @@ impl RecentRate {
         }
         let (since_ms, earlier_total) = samples[0];
         (total - earlier_total).max(0.0) * 1e3 / now_ms.saturating_sub(since_ms).max(1) as f64
+    }
+}
+
+/// The rates of the counters of produced records, produced bytes and fetched bytes between their last two samples.
+#[derive(Default)]
+pub(crate) struct RateSampler {
+    totals: [u64; 3],
+    pub(crate) per_second: [f32; 3],
+}
+
+impl RateSampler {
+    /// Takes a sample. `elapsed` is the time since the previous one.
+    pub(crate) fn update(&mut self, counters: [&Counter; 3], elapsed: Duration) {
+        let previous = std::mem::replace(&mut self.totals, counters.map(Counter::get));
+        let seconds = elapsed.as_secs_f32().max(0.001);
+        self.per_second = std::array::from_fn(|index| (self.totals[index] - previous[index]) as f32 / seconds);
     }
 }
 

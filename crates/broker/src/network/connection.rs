@@ -20,7 +20,7 @@ use chronik_env::block::BlockPool;
 use chronik_env::net::Stream;
 use chronik_protocol::api::by_key;
 use chronik_protocol::frame::{self, Frame, FrameError};
-use chronik_protocol::peer::{self, PeerError, PeerRequest};
+use chronik_protocol::peer::{self, PeerError, PeerRequest, PeerRequestType};
 use chronik_tls::{ClientChain, linger};
 use tokio::time::{Instant, Sleep};
 use tracing::{debug, info};
@@ -32,6 +32,7 @@ use super::input::{FrameReader, InputError, ReadStatus};
 use super::output::ResponseWriter;
 use super::pipeline::{PendingResponse, Pipeline, scheduling_of};
 use super::placement::Thread;
+use super::relay::relayed_origin;
 use crate::api::{self, Reply};
 use crate::authorization::is_node;
 use crate::handlers::definition::{Scheduling, is_served_by_controllers, policy};
@@ -97,6 +98,8 @@ pub(super) struct Connection {
     is_node: bool,
     /// Whether the peer has sent a Kafka request other than those that authenticate it.
     is_client: bool,
+    /// Whether the connection carries the requests of an HTTP client, which the HTTP server has authenticated.
+    is_relay: bool,
     thread: Thread,
     /// The bytes that this connection has charged against `queued.max.request.bytes`.
     charged_bytes: usize,
@@ -142,6 +145,7 @@ impl Connection {
             output: ResponseWriter::new(network.responses.clone()),
             is_node: false,
             is_client: false,
+            is_relay: false,
             thread,
             charged_bytes: 0,
             end_of_input: None,
@@ -156,6 +160,14 @@ impl Connection {
             origin,
             network,
         })
+    }
+
+    /// Attributes all further requests to the HTTP client `origin`.
+    pub(super) fn become_relay(&mut self, origin: Origin) {
+        (self.origin, self.authentication) = (origin, None);
+        (self.is_node, self.is_relay) = (false, true);
+        self.input.set_max_frame(self.network.settings.config().socket_request_max_bytes as usize);
+        self.guard.mark_authenticated();
     }
 
     /// Serves the connection until it closes or moves to another thread.
@@ -574,7 +586,11 @@ impl Connection {
         let bytes = frame.len();
         let (response, scheduling) = match (self.authenticate(&frame), PeerRequest::decode(&frame)) {
             (Some(response), _) => (response, Scheduling::Sequential),
-            (None, Some(request)) => (self.handle_peer_request(request), Scheduling::Pipelined),
+            (None, Some(request)) => {
+                let response = self.handle_peer_request(request);
+                // No request may start before a Relay request has succeeded.
+                (response, if self.is_relay { Scheduling::Sequential } else { Scheduling::Pipelined })
+            }
             (None, None) if !self.is_node && self.network.state.get().session == Session::FencedForDisk => {
                 self.close(StopReason::BrokerUnavailable);
                 return true;
@@ -644,9 +660,19 @@ impl Connection {
     /// Handles an inter-node request, or closes the connection if the peer is not authorized as a node.
     fn handle_peer_request(&mut self, request: Result<PeerRequest, PeerError>) -> PendingResponse {
         let config = self.network.settings.config();
-        let listener = &config.inter_broker.controllers;
+        let kind = request.as_ref().ok().map(|request| request.request_type);
+        let is_for_http = matches!(kind, Some(PeerRequestType::Relay | PeerRequestType::Report));
+        let listener = match &config.inter_broker.controllers {
+            // A node without a controller listener is reachable only on its inter-broker listener.
+            controllers if is_for_http && controllers.index.is_none() => &config.inter_broker.brokers,
+            controllers => controllers,
+        };
         let are_acls_known = config.authorizer.is_none() || self.network.peers.has_metadata();
-        if !is_node(&config, &self.network.peers.acl_image(), listener, &self.origin) {
+        if is_for_http && !are_acls_known {
+            self.close(StopReason::BrokerUnavailable);
+            return PendingResponse::Ready(Reply::NoResponse.into());
+        }
+        if self.is_relay || !is_node(&config, &self.network.peers.acl_image(), listener, &self.origin) {
             let reason = self.network.audit.log_node_impersonation(&self.origin, listener);
             return PendingResponse::Ready(Reply::Close(reason).into());
         }
@@ -658,6 +684,12 @@ impl Connection {
             Ok(request) => request,
             Err(e) => return PendingResponse::Ready(Reply::Close(e.to_string()).into()),
         };
+        if kind == Some(PeerRequestType::Relay) {
+            match relayed_origin(&self.network, &self.origin, &request.body) {
+                Ok(origin) => self.become_relay(origin),
+                Err(reason) => return PendingResponse::Ready(Reply::Close(reason.to_owned()).into()),
+            }
+        }
         let correlation_id = request.correlation_id;
         let response = if are_acls_known {
             self.network.peers.serve(request)

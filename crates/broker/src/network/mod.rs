@@ -10,6 +10,7 @@ mod listener;
 mod output;
 mod pipeline;
 mod placement;
+mod relay;
 
 pub(crate) use authentication::{
     AuthRateLimiter, IdentityProviders, ListenerAccounts, NodeAccounts, TlsListeners, spawn_certificate_reloader,
@@ -18,3 +19,4 @@ pub(crate) use authentication::{
 pub(crate) use connections::Connections;
 pub(crate) use gate::StartupGate;
 pub(crate) use listener::{Network, accept, bind_all, bind_http, spawn_forced_closer};
+pub(crate) use relay::connect_locally;

@@ -3,8 +3,9 @@
 use std::io;
 use std::time::Duration;
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use chronik_env::net::Stream;
+use chronik_protocol::peer::{self, PeerRequest};
 use chronik_protocol::request::{self, Request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -88,6 +89,19 @@ impl Connection {
         match id == correlation_id {
             true => Ok(response),
             false => Err(io::Error::other("the remote node sent a response with an unexpected correlation ID")),
+        }
+    }
+
+    /// Sends an inter-node request and returns the body of its response. If the call fails or is canceled, the
+    /// connection must not be reused.
+    pub(super) async fn send_peer_request(&mut self, request: &PeerRequest, io_timeout: Duration) -> io::Result<Bytes> {
+        with_timeout(io_timeout, self.stream.write_all(&request.encode())).await?;
+        with_timeout(io_timeout, self.stream.flush()).await?;
+        loop {
+            match peer::take_response(&mut self.input).map_err(io::Error::other)? {
+                Some((_, body)) => return Ok(body),
+                None => self.read(io_timeout).await?,
+            }
         }
     }
 

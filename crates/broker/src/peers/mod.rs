@@ -7,6 +7,7 @@ mod addresses;
 mod chunks;
 mod connection;
 mod dialer;
+mod gateway;
 mod link;
 mod polling;
 mod resolver;
@@ -14,7 +15,7 @@ mod resolver;
 use std::collections::HashMap;
 use std::io;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -45,6 +46,8 @@ use crate::error::StartError;
 pub(crate) use connection::{Connection, FETCH_VERSION, NODE_CLIENT_ID};
 use dialer::Dialer;
 pub(crate) use dialer::connect_to_host;
+pub(crate) use gateway::RelayedClient;
+use gateway::Reporter;
 use resolver::Resolver;
 
 /// A class of inter-node traffic. Each class has its own connection to a node, which avoids head-of-line blocking
@@ -112,6 +115,7 @@ pub(crate) struct Peers {
     latest_connections: Mutex<HashMap<u64, u64>>,
     reported_addresses: Mutex<ReportedAddresses>,
     polling: Polling,
+    reporter: OnceLock<Reporter>,
 }
 
 /// Maximum number of entries in each map that remote nodes add to. It is many times the number that a cluster needs.
@@ -151,6 +155,7 @@ impl Peers {
             latest_connections: Mutex::default(),
             reported_addresses: Mutex::default(),
             polling: Polling::new(controllers.index.is_none()),
+            reporter: OnceLock::new(),
         }))
     }
 
@@ -286,6 +291,9 @@ impl Peers {
                     ),
                 }
             }
+            // The network layer has already switched the connection. An error above closes it.
+            PeerRequestType::Relay => Ok(Bytes::new()),
+            PeerRequestType::Report => return self.serve_report(request.body),
             PeerRequestType::Poll => match self.polling.serve(&request.body) {
                 Ok(response) => return Box::pin(async move { Ok(response.await) }),
                 Err(reason) => Err(reason),

@@ -54,7 +54,7 @@ pub(super) struct Node {
     /// The bound addresses, in the order of the configured listeners.
     pub(super) addresses: Vec<SocketAddr>,
     pub(super) http_address: Option<SocketAddr>,
-    http_state: http::HttpState,
+    pub(super) http_state: Arc<http::HttpState>,
 }
 
 /// The components of a registered broker.
@@ -111,7 +111,7 @@ pub(super) async fn listen(
     }
     network::spawn_certificate_reloader(&network);
     network::spawn_forced_closer(&network);
-    let (http_address, http_state) = (http.as_ref().map(|(address, _)| *address), http::HttpState::default());
+    let (http_address, http_state) = (http.as_ref().map(|(address, _)| *address), Arc::default());
     if let Some((_, listener)) = http {
         http::serve(&network, &http_state, listener);
     }
@@ -258,7 +258,7 @@ impl Node {
             append_times: Default::default(),
         });
         // Nothing else sets the state of the HTTP server, so the call cannot fail.
-        let _ = self.http_state.set(monitored);
+        let _ = self.http_state.broker.set(monitored);
         let maintenance = Arc::new(MaintenanceContext {
             env: env.clone(),
             settings: settings.clone(),

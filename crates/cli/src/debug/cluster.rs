@@ -4,20 +4,19 @@ use std::collections::VecDeque;
 
 use chronik_client::{
     Client, ClientError, ConfigEntry, EndpointType, EntityQuotas, NodeInfo, Quorum, QuorumMember, Reassignment,
-    Resource, ResourceType, UserInfo,
+    Resource, ResourceType, UserInfo, config_source_name,
 };
 use chronik_metadata::Record;
 use chronik_metadata::controller::META_TOPIC;
 use chronik_protocol::error::ErrorCode;
 use chronik_security::acl::AclBindingFilter;
+use chronik_views::replicas::stored_topics;
 use serde_json::{Value, json};
 
 use super::bundle::Bundle;
 use crate::acl::acl_report;
 use crate::cluster::no_controller;
-use crate::config::source_name;
 use crate::consume::metadata_log;
-use crate::replicas::stored_topics;
 use crate::topic::DYNAMIC_TOPIC_CONFIG;
 
 /// The number of entries to read from the end of the metadata log, most of which are usually offset commits.
@@ -96,7 +95,7 @@ async fn topic_configs(client: &mut Client, topic: &str) -> Result<Value, Client
 /// Converts a config to JSON. The value of a sensitive config is omitted, even if a broker has returned it.
 pub fn config_json(config: &ConfigEntry) -> Value {
     let value = config.value.as_ref().filter(|_| !config.sensitive);
-    json!({ "key": config.name, "value": value, "source": source_name(config.source), "sensitive": config.sensitive })
+    json!({ "key": config.name, "value": value, "source": config_source_name(config.source), "sensitive": config.sensitive })
 }
 
 async fn collect_metadata_changes(bundle: &Bundle, client: &mut Client) {

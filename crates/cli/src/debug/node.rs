@@ -9,11 +9,11 @@ use chronik_client::{
 use chronik_protocol::api;
 use chronik_protocol::id::encode_id;
 use chronik_protocol::messages::ApiVersionsResponse;
+use chronik_views::replicas::{broker_resource, partitions};
 use serde_json::{Map, Value, json};
 
 use super::bundle::Bundle;
 use super::cluster::config_json;
-use crate::replicas::{broker_resource, partitions};
 
 /// Adds the node's files, using a `client` that bootstraps from the node. Returns its `http.listener`, if known.
 pub async fn collect(bundle: &Bundle, mut client: Client, node: &NodeInfo) -> Option<String> {

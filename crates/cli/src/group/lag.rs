@@ -7,12 +7,12 @@ use std::time::Duration;
 use chronik_client::{ApiError, Client, ClientError, GroupDescription, TopicPartition};
 use chronik_env::clock::Clock;
 use chronik_env::real::{self, RealClock};
+use chronik_views::groups::{PartitionProgress, group_progress};
+use chronik_views::record_times::{NextRecord, Position, RecordTimes};
 use clap::Args;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::record_times::{NextRecord, Position, RecordTimes};
-use super::state::{PartitionProgress, group_progress};
 use crate::common::parse_duration;
 use crate::error::CliError;
 use crate::report::{Output, Report, print_line};

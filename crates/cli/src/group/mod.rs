@@ -1,11 +1,10 @@
 //! `chronik group`: lists, describes and deletes consumer groups, shows their lag, and resets their offsets.
 
 mod lag;
-mod record_times;
 mod reset;
-pub mod state;
 
 use chronik_client::{Client, ClientError, GroupDescription};
+use chronik_views::groups::{PartitionProgress, group_progress};
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
 
@@ -13,7 +12,6 @@ use crate::common::CommonArgs;
 use crate::error::CliError;
 use crate::report::{Output, Report, print_json, print_line};
 use crate::topic::resolve_partitions;
-use state::{PartitionProgress, group_progress};
 
 #[derive(Debug, ClapArgs)]
 pub struct Args {

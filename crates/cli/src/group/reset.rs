@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use chronik_client::Client;
-use chronik_protocol::error::ErrorCode;
+use chronik_views::groups::{ResetTarget, active_state, compute_reset_offsets};
 use clap::Args as ClapArgs;
 use serde_json::{Value, json};
 
-use super::state::{ResetTarget, compute_reset_offsets};
 use crate::error::CliError;
 use crate::report::{Output, Report};
 use crate::timestamp;
@@ -55,17 +54,11 @@ impl Reset {
             (None, None) => return Err(CliError::Usage("pass either --to or --shift-by".into())),
         };
         let mut report = Report::new(&["group", "topic", "partition", "old_offset", "new_offset", "result"]);
-        // As with Kafka's tool, resetting the offsets of a nonexistent group creates the group.
-        match client.describe_group(&self.group).await {
-            Ok(group) if !matches!(group.state.as_str(), "Empty" | "Dead") => {
-                let state = group.state;
-                return Err(CliError::Failed(format!(
-                    "cannot reset the offsets of group {} in state {state}: its members must leave first",
-                    self.group
-                )));
-            }
-            Err(e) if e.code() != Some(ErrorCode::GroupIdNotFound) => return Err(e.into()),
-            _ => {}
+        if let Some(state) = active_state(client, &self.group).await? {
+            return Err(CliError::Failed(format!(
+                "cannot reset the offsets of group {} in state {state}: its members must leave first",
+                self.group
+            )));
         }
         let committed = client.committed_offsets(&self.group, None).await?;
         let old_offsets: BTreeMap<(String, i32), i64> =

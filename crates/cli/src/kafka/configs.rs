@@ -6,14 +6,15 @@ mod scram;
 
 use std::path::PathBuf;
 
-use chronik_client::{ApiError, Client, ClientError, ConfigChange, ConfigEntry, Resource, ResourceType};
+use chronik_client::{
+    ApiError, Client, ClientError, ConfigChange, ConfigEntry, Resource, ResourceType, config_source_name,
+};
 use chronik_config::parse_properties;
 use chronik_protocol::error::ErrorCode;
 use clap::Args as ClapArgs;
 
 use self::entity::{Entity, EntityArgs};
 use super::{ConnectionArgs, errors};
-use crate::config::source_name;
 use crate::error::CliError;
 use crate::input::read_text;
 use crate::report::print_line;
@@ -145,7 +146,7 @@ async fn describe(client: &mut Client, args: &Args, resource: &Resource) -> Resu
 fn entry_line(entry: &ConfigEntry) -> String {
     let value = |value: &Option<String>| value.clone().unwrap_or_else(|| "null".into());
     let synonym = |(name, text, source): &(String, Option<String>, i8)| {
-        format!("{}:{name}={}", source_name(*source), value(text))
+        format!("{}:{name}={}", config_source_name(*source), value(text))
     };
     let synonyms = entry.synonyms.iter().map(synonym).collect::<Vec<_>>().join(", ");
     let (name, text, sensitive) = (&entry.name, value(&entry.value), entry.sensitive);

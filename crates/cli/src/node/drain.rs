@@ -10,6 +10,10 @@ use chronik_client::{
 use chronik_metadata::balance::drain;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::BrokerId;
+use chronik_views::assignment::{Assignment, controller_metadata};
+use chronik_views::fenced::{CHECK_FENCED_NODE, running_but_fenced};
+use chronik_views::join;
+use chronik_views::replicas::{DRAIN_CONFIG, broker_resource, is_drained, partitions};
 use clap::Args;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -17,13 +21,8 @@ use tokio::time::{Instant, sleep};
 use super::partition_cells;
 use crate::common::parse_duration;
 use crate::error::CliError;
-use crate::fenced::{CHECK_FENCED_NODE, running_but_fenced};
 use crate::reassignment::throttle::ThrottleArg;
-use crate::reassignment::{
-    Assignment, CopyProgress, POLL_INTERVAL, Rejected, cancel, controller_metadata, is_not_reassigning, join, start,
-    without,
-};
-use crate::replicas::{DRAIN_CONFIG, broker_resource, is_drained, partitions};
+use crate::reassignment::{CopyProgress, POLL_INTERVAL, Rejected, cancel, is_not_reassigning, start, without};
 use crate::report::{Output, Report};
 
 #[derive(Debug, Args)]

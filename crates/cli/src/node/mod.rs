@@ -5,13 +5,13 @@ mod safe_to_stop;
 
 use chronik_client::{Client, ClientError, Quorum};
 use chronik_protocol::error::ErrorCode;
+use chronik_views::replicas::{partitions, reports_drained};
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
 
 use crate::cluster::no_controller;
 use crate::common::CommonArgs;
 use crate::error::CliError;
-use crate::replicas::{partitions, reports_drained};
 use crate::report::{Output, Report};
 
 #[derive(Debug, ClapArgs)]

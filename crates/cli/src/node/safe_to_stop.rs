@@ -7,13 +7,14 @@ use chronik_client::{Client, ClientError, QuorumMember, Resource, ResourceType};
 use chronik_metadata::availability::{MAJORITY_LOST, StopEffect, keeps_majority};
 use chronik_metadata::image::MIN_INSYNC_REPLICAS;
 use chronik_protocol::types::BrokerId;
+use chronik_views::NODE_QUERY_TIMEOUT;
+use chronik_views::replicas::{log_sizes, stored_topics};
 use clap::Args;
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::common::{NODE_QUERY_TIMEOUT, parse_duration};
+use crate::common::parse_duration;
 use crate::error::CliError;
-use crate::replicas::{log_sizes, stored_topics};
 use crate::report::{Output, Report, print_line};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);

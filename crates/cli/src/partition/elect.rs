@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use chronik_client::{ApiError, Client, ClientError, ElectionType, PartitionInfo, TopicPartition};
 use chronik_protocol::error::ErrorCode;
+use chronik_views::replicas::partitions;
 use clap::Args;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::no_controller;
 use crate::error::CliError;
-use crate::replicas::partitions;
 use crate::report::{Output, Report, print_line};
 use crate::topic::resolve_partitions;
 

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use chronik_client::{Client, Reassignment, TopicPartition};
 use chronik_protocol::error::ErrorCode;
+use chronik_views::assignment::{bytes_to_copy, controller_metadata};
 use clap::Args;
 use serde_json::{Value, json};
 
 use crate::common::parse_duration;
 use crate::error::CliError;
 use crate::reassignment::throttle::{self, ThrottleArg};
-use crate::reassignment::{StartArgs, bytes_to_copy, cancel, controller_metadata, is_not_reassigning, wait, without};
+use crate::reassignment::{StartArgs, cancel, is_not_reassigning, wait, without};
 use crate::report::{Output, Report};
 use crate::topic::resolve_partitions;
 
@@ -100,7 +101,14 @@ impl List {
         for (moving, bytes) in moving.iter().zip(bytes_to_copy(client, &moving).await?) {
             let ids = |ids: &[i32]| if ids.is_empty() && output == Output::Table { Value::Null } else { json!(ids) };
             let lists = [&moving.target(), &moving.adding, &moving.removing].map(|list| ids(list));
-            report.add_row([&[json!(moving.topic), json!(moving.partition)], &lists[..], &[json!(bytes)]].concat());
+            report.add_row(
+                [
+                    &[json!(moving.topic), json!(moving.partition)],
+                    &lists[..],
+                    &[json!(bytes.map(|bytes| bytes.remaining))],
+                ]
+                .concat(),
+            );
         }
         if self.wait.is_some() && !moving.is_empty() {
             let reason = format!("{} reassignments are still in progress", moving.len());

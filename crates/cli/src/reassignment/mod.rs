@@ -1,24 +1,22 @@
 //! What the commands that move replicas have in common: the current assignment, throttles, and starting and waiting for
 //! reassignments.
 
-mod assignment;
 mod progress;
 pub mod throttle;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_client::{ApiError, Client, ClientError, Metadata, ReassignmentTarget, TopicPartition};
+use chronik_client::{ApiError, Client, ClientError, ReassignmentTarget, TopicPartition};
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::messages::MetadataRequest;
+use chronik_views::assignment::controller_metadata;
+use chronik_views::replicas::partitions;
 use clap::Args;
 use serde_json::{Value, json};
 
-pub use self::assignment::Assignment;
-pub use self::progress::{CopyProgress, POLL_INTERVAL, bytes_to_copy, wait};
+pub use self::progress::{CopyProgress, POLL_INTERVAL, wait};
 use self::throttle::ThrottleArg;
 use crate::common::parse_duration;
-use crate::replicas::partitions;
 use crate::report::Report;
 
 /// The partitions whose reassignment or cancellation the controller rejected.
@@ -131,18 +129,7 @@ pub fn is_not_reassigning(error: &ApiError) -> bool {
     error.is(ErrorCode::NoReassignmentInProgress)
 }
 
-/// Fetches the metadata of all topics from the node that also starts and lists reassignments. Another node could still
-/// report replicas that a reassignment has already changed.
-pub async fn controller_metadata(client: &mut Client) -> Result<Metadata, ClientError> {
-    Ok(client.call_controller(&MetadataRequest::default().with_topics(None)).await?.into())
-}
-
 /// Returns the IDs that are not in `excluded`.
 pub fn without(ids: &[i32], excluded: &[i32]) -> Vec<i32> {
     ids.iter().copied().filter(|id| !excluded.contains(id)).collect()
-}
-
-/// Joins the text of `items` with `separator`.
-pub fn join(items: impl IntoIterator<Item = impl ToString>, separator: &str) -> String {
-    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(separator)
 }

@@ -1,59 +1,17 @@
 //! Measures how much reassignments have left to copy, and waits for them with a progress bar.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_client::{Client, ClientError, Reassignment, TopicPartition};
+use chronik_views::assignment::bytes_to_copy;
 use indicatif::{HumanBytes, HumanDuration, ProgressBar, ProgressFinish, ProgressStyle};
 use tokio::time::{Instant, sleep};
-
-use super::controller_metadata;
-use crate::replicas::partitions;
 
 /// The interval at which a waiting command lists the reassignments.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval at which the progress bar is updated. It is longer because each update scans the nodes' logs.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(2);
-
-/// Returns the size in bytes of each partition's replica on a node, or 0 if the node has none.
-pub(super) async fn replica_sizes(
-    client: &mut Client,
-    node: i32,
-    partitions: &[TopicPartition],
-) -> Result<Vec<u64>, ClientError> {
-    let logs = client.log_dirs(node, Some(partitions)).await?.into_iter().flat_map(|dir| dir.replicas);
-    let sizes: BTreeMap<_, _> =
-        logs.filter(|log| !log.is_future).map(|log| ((log.topic, log.partition), log.size_bytes)).collect();
-    Ok(partitions.iter().map(|partition| sizes.get(partition).copied().unwrap_or(0)).collect())
-}
-
-/// Returns how many bytes the new replicas of each reassignment lack, or `None` if the size on the leader is unknown.
-pub async fn bytes_to_copy(client: &mut Client, moving: &[Reassignment]) -> Result<Vec<Option<u64>>, ClientError> {
-    if moving.is_empty() {
-        return Ok(Vec::new());
-    }
-    let metadata = controller_metadata(client).await?;
-    let leaders: BTreeMap<_, _> = partitions(&metadata).map(|(topic, p)| ((topic, p.index), p.leader)).collect();
-    let leader = |moving: &Reassignment| leaders.get(&(moving.topic.as_str(), moving.partition)).copied();
-    let mut sizes = BTreeMap::new();
-    for node in metadata.brokers.iter().map(|broker| broker.id) {
-        let is_involved =
-            |index: &usize| leader(&moving[*index]) == Some(node) || moving[*index].adding.contains(&node);
-        let involved: Vec<_> = (0..moving.len()).filter(is_involved).collect();
-        let names: Vec<_> = involved.iter().map(|index| moving[*index].key()).collect();
-        if !names.is_empty() {
-            // A node that does not respond only makes the estimate less accurate.
-            let reported = replica_sizes(client, node, &names).await.unwrap_or_default();
-            sizes.extend(involved.into_iter().map(|index| (index, node)).zip(reported));
-        }
-    }
-    let remaining = |(index, moving): (usize, &Reassignment)| {
-        let total: u64 = *sizes.get(&(index, leader(moving)?))?;
-        let lacking = |node: &i32| total.saturating_sub(sizes.get(&(index, *node)).copied().unwrap_or(0));
-        Some(moving.adding.iter().map(lacking).fold(0, u64::saturating_add))
-    };
-    Ok(moving.iter().enumerate().map(remaining).collect())
-}
 
 /// The progress of some reassignments, shown on standard error if that is a terminal.
 pub struct CopyProgress {
@@ -95,7 +53,8 @@ impl CopyProgress {
     }
 
     async fn measure(&mut self, client: &mut Client, moving: &[Reassignment]) -> Result<u64, ClientError> {
-        let left = bytes_to_copy(client, moving).await?.into_iter().flatten().fold(0, u64::saturating_add);
+        let left = bytes_to_copy(client, moving).await?.into_iter().flatten().map(|bytes| bytes.remaining);
+        let left = left.fold(0, u64::saturating_add);
         let total = self.first.get_or_insert((Instant::now(), left)).1.max(left);
         self.next_measurement = Instant::now() + MEASURE_INTERVAL;
         self.bar.set_length(total);

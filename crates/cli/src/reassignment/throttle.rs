@@ -6,10 +6,12 @@ use chronik_client::{Client, ClientError, ConfigChange, ReassignmentTarget, Reso
 use chronik_protocol::StrBytes;
 use chronik_protocol::messages::DescribeConfigsRequest;
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use chronik_views::assignment::controller_metadata;
+use chronik_views::join;
+use chronik_views::replicas::{broker_resource, partitions, stored_topics};
 use clap::Args;
 
-use super::{controller_metadata, join, without};
-use crate::replicas::{broker_resource, partitions, stored_topics};
+use super::without;
 
 /// The broker configs that limit what a node sends to and fetches for throttled replicas.
 const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];

@@ -12,16 +12,15 @@ use chronik_client::{
 };
 use chronik_protocol::error::ErrorCode;
 use chronik_storage::partition_metadata::encode_id;
+use chronik_views::NODE_QUERY_TIMEOUT;
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 
 use self::sizes::ReplicaSizes;
-use crate::common::{CommonArgs, NODE_QUERY_TIMEOUT, parse_key_value};
+use crate::common::{CommonArgs, parse_key_value};
 use crate::error::CliError;
 use crate::report::{Output, Report, format_size, print_json, print_line};
-
-pub use offsets::query_offsets;
 
 /// The DescribeConfigs source ID of a config that is set on the topic itself.
 pub const DYNAMIC_TOPIC_CONFIG: i8 = 1;

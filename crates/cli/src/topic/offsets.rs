@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use chronik_client::{ApiError, Client, Isolation, OffsetSpec};
+use chronik_client::{ApiError, Client, OffsetSpec};
 use chronik_protocol::error::ErrorCode;
+use chronik_views::groups::query_offsets;
 use clap::Args as ClapArgs;
 use serde_json::json;
 
@@ -49,19 +50,6 @@ fn parse_offset_spec(text: &str) -> Result<OffsetSpec, String> {
         "max-timestamp" => OffsetSpec::MaxTimestamp,
         time => OffsetSpec::At(timestamp::parse(time)?),
     })
-}
-
-type OffsetResult = Result<i64, ApiError>;
-
-/// Looks up the offset given by `spec` for each partition, with read_uncommitted isolation.
-pub async fn query_offsets(
-    client: &mut Client,
-    partitions: &[(String, i32)],
-    spec: OffsetSpec,
-) -> Result<BTreeMap<(String, i32), OffsetResult>, CliError> {
-    let queries: Vec<_> = partitions.iter().map(|(topic, p)| (topic.clone(), *p, spec)).collect();
-    let results = client.list_offsets(&queries, Isolation::ReadUncommitted).await?;
-    Ok(results.into_iter().map(|(topic, p, offset)| ((topic, p), offset)).collect())
 }
 
 impl Offsets {

@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_client::{ApiError, Client, ClientError, TopicResult};
 use chronik_metadata::balance::{Obstacle, resize};
 use chronik_protocol::error::ErrorCode;
+use chronik_views::assignment::Assignment;
+use chronik_views::join;
 
-use crate::reassignment::{Assignment, join, start};
+use crate::reassignment::start;
 
 /// Starts the reassignments that change the replication factor of each topic in `topics` that has no error yet, and
 /// stores any new errors there. The new replicas catch up in the background.

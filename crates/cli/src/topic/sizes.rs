@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 
 use chronik_client::{BrokerInfo, Client, LogDir, Metadata, PartitionInfo, TopicInfo};
 use chronik_protocol::error::ErrorCode;
+use chronik_views::NODE_QUERY_TIMEOUT;
+use chronik_views::replicas::partitions;
 use futures_util::future::join_all;
 use tokio::time::timeout;
-
-use crate::common::NODE_QUERY_TIMEOUT;
-use crate::replicas::partitions;
 
 /// The size in bytes of each replica that its broker has reported, by topic, then by partition and broker ID.
 #[derive(Default)]

@@ -36,10 +36,14 @@ pub(super) const KEYS: &[Key] = &[
          requests with any other `Host` header, except for IP addresses, names without a dot, names that end in \
          `.localhost`, `.internal`, `.svc` or `.cluster.local`, the machine's host name, and the hosts in the \
          listener and quorum settings.").is(Extension),
+    broker("http.api.enable", Boolean, Some("true"), Any, Medium, ReadOnly,
+        "Whether this node serves the HTTP API and the web console. They accept the users of the listener in \
+         `http.security.listener.name`, or else of a client listener, and require a login if any listener for \
+         clients or brokers does.").is(Extension),
     broker("http.listener", String, Some("127.0.0.1:9644-9743"), Any, High, ReadOnly,
-        "Address (`host:port`) of the HTTP server for health checks, metrics and administration. With a range of \
-         ports (`host:first-last`), the server uses the first free one, so that several nodes can share a host. An \
-         empty value disables the server.").is(Extension),
+        "Address (`host:port`) of the HTTP server for the console, the API, health checks and metrics. With a \
+         range of ports (`host:first-last`), the server uses the first free one, so that several nodes can \
+         share a host. An empty value disables the server.").is(Extension),
     broker("http.security.listener.name", String, None, Any, Medium, ReadOnly,
         "Name of a listener whose TLS settings and users also apply to the HTTP server. The listener must require \
          authentication. Reading metrics then requires the Describe permission on the cluster. HTTP clients \

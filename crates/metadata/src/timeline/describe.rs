@@ -249,6 +249,10 @@ impl<'a> Drafts<'a> {
     }
 
     fn config(&mut self, r: &'a Config) {
+        // The initial configs of many new topics would evict the changes that an operator looks for.
+        if r.resource_type == RESOURCE_TOPIC && self.before.topic(&r.resource_name).is_none() {
+            return;
+        }
         let (about, resource_type) = match r.resource_type {
             RESOURCE_TOPIC => (About::Topic(&r.resource_name), "topic "),
             RESOURCE_GROUP => (About::Group(&r.resource_name), "group "),
@@ -262,11 +266,9 @@ impl<'a> Drafts<'a> {
         let old = self.before.configs_of(r.resource_type, &r.resource_name).get(&r.key);
         let [old, new] = [old, r.value.as_ref()].map(|value| value.map(|value| quoted(value)));
         let change = value_change(old, new, shows_values);
-        let is_new_topic = r.resource_type == RESOURCE_TOPIC && self.before.topic(&r.resource_name).is_none();
-        let kind = if is_new_topic { EventKind::Topic } else { EventKind::Config };
         describe!(
             self,
-            kind,
+            EventKind::Config,
             about,
             "The config {} of {resource_type}{} {change}.",
             name(&r.key),

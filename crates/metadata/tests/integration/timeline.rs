@@ -84,8 +84,7 @@ fn elected(reason: &str) -> Record {
 fn topics_are_described() {
     let mut log = Log::default();
     let created = log.append(&[topic(ORDERS, "orders", 1), vec![config(2, "orders", "k", Some("v"))]].concat());
-    let message = "Topic orders was created with 1 partition and replication factor 3. \
-                   The config k of topic orders was set to \"v\".";
+    let message = "Topic orders was created with 1 partition and replication factor 3.";
     let (kind, message) = (EventKind::Topic, message.to_owned());
     assert_eq!(created, [Event { offset: Offset(0), time_ms: 7, kind, subject: orders(), message }]);
     let grown = log.append(&[partition(ORDERS, 1), partition(ORDERS, 2)]);

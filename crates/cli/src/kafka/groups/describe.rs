@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use chronik_client::{Client, GroupDescription, MemberDescription, TopicPartition};
+use chronik_views::groups::{PartitionProgress, group_progress};
 
 use super::Args;
 use crate::error::CliError;
-use crate::group::state::{PartitionProgress, group_progress};
 use crate::report::print_line;
 
 const NONE: &str = "-";

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use chronik_client::{Client, ClientError};
 use chronik_protocol::error::ErrorCode;
+use chronik_views::groups::{ResetTarget, compute_reset_offsets};
 
 use super::{Args, expand_partitions, print_error};
 use crate::error::CliError;
-use crate::group::state::{ResetTarget, compute_reset_offsets};
 use crate::input::read_text;
 use crate::kafka::errors;
 use crate::report::print_line;

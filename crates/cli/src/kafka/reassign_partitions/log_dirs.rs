@@ -10,12 +10,13 @@ use chronik_client::{ApiError, Client, ClientError, TopicPartition};
 use chronik_protocol::StrBytes;
 use chronik_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use chronik_protocol::messages::{AlterReplicaLogDirsRequest, TopicName};
+use chronik_views::join;
 use tokio::time::{Instant, sleep};
 
 use super::plan::LogDirs;
 use super::{error, partition_name, plural};
 use crate::error::CliError;
-use crate::reassignment::{POLL_INTERVAL, join};
+use crate::reassignment::POLL_INTERVAL;
 use crate::report::print_line;
 
 /// A broker ID and a partition.

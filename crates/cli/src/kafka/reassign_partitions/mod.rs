@@ -13,14 +13,16 @@ use chronik_client::{ApiError, Client, ClientError, ConfigChange, Metadata, Reas
 use chronik_metadata::balance::{Node, NodeState, PartitionReplicas, Plan, balance, drain};
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::BrokerId;
+use chronik_views::assignment::{Assignment, controller_metadata};
+use chronik_views::join;
+use chronik_views::replicas::broker_resource;
 use clap::Args as ClapArgs;
 
 use self::log_dirs::{Locations, start_moves};
 use self::plan::{ReassignmentPlan, Replicas, duplicates, read_topics};
 use super::{ConnectionArgs, errors};
 use crate::error::CliError;
-use crate::reassignment::{Assignment, cancel, controller_metadata, join, throttle};
-use crate::replicas::broker_resource;
+use crate::reassignment::{cancel, throttle};
 use crate::report::print_line;
 
 /// The actions other than `--execute`.

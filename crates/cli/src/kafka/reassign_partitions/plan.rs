@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use chronik_client::TopicPartition;
+use chronik_views::join;
 use serde_json::{Value, json};
 
 use super::{error, partition_name};
 use crate::error::CliError;
 use crate::input::read_text_up_to;
-use crate::reassignment::join;
 
 /// The maximum size of a file in bytes, which is enough for a plan of a million partitions.
 const MAX_FILE_BYTES: u64 = 256 << 20;

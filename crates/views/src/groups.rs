@@ -1,28 +1,31 @@
-//! Computes a consumer group's lag and the target offsets of a reset. Shared by `chronik group` and
-//! `kafka-consumer-groups`.
+//! Computes a consumer group's lag and the target offsets of a reset.
 
 use std::collections::BTreeMap;
 
-use chronik_client::{ApiError, Client, CommittedOffset, GroupDescription, MemberDescription, OffsetSpec};
-
-use crate::error::CliError;
-use crate::topic::query_offsets;
+use chronik_client::{
+    ApiError, Client, ClientError, CommittedOffset, GroupDescription, Isolation, MemberDescription, OffsetSpec,
+};
+use chronik_protocol::error::ErrorCode;
 
 /// A group's progress on one partition that is assigned or has a committed offset.
 #[derive(Clone, Debug)]
 pub struct PartitionProgress {
+    /// The topic name.
     pub topic: String,
+    /// The partition index.
     pub partition: i32,
     /// The committed offset, or `None` if the group has not committed one.
     pub current: Option<i64>,
     /// The leader epoch that was committed with the offset, if any.
     pub leader_epoch: Option<i32>,
+    /// The high watermark, or the reason why the leader did not report it.
     pub end: Result<i64, ApiError>,
     /// The member that the partition is assigned to, if any.
     pub member: Option<MemberDescription>,
 }
 
 impl PartitionProgress {
+    /// Returns the number of unread offsets, or `None` if the committed offset or the end is unknown.
     pub fn lag(&self) -> Option<i64> {
         Some((*self.end.as_ref().ok()? - self.current?).max(0))
     }
@@ -30,7 +33,14 @@ impl PartitionProgress {
 
 /// Returns the group's progress on every partition that is assigned or has a committed offset, sorted by topic and
 /// partition.
-pub async fn group_progress(client: &mut Client, group: &GroupDescription) -> Result<Vec<PartitionProgress>, CliError> {
+///
+/// # Errors
+///
+/// Fails if a request fails or is rejected.
+pub async fn group_progress(
+    client: &mut Client,
+    group: &GroupDescription,
+) -> Result<Vec<PartitionProgress>, ClientError> {
     let mut partitions: BTreeMap<(String, i32), (Option<CommittedOffset>, Option<MemberDescription>)> = BTreeMap::new();
     for committed in client.committed_offsets(&group.group, None).await? {
         let tp = (committed.topic.clone(), committed.partition);
@@ -55,13 +65,17 @@ pub async fn group_progress(client: &mut Client, group: &GroupDescription) -> Re
 /// The target of an offset reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResetTarget {
+    /// The log start offset.
     Earliest,
+    /// The high watermark.
     Latest,
+    /// This offset.
     Offset(i64),
+    /// The first record at or after this time, in milliseconds since the Unix epoch.
     Time(i64),
     /// The committed offset plus this amount, which may be negative.
     Shift(i64),
-    /// Reset to the currently committed offset, or to the end of the log if there is none.
+    /// The currently committed offset, or to the end of the log if there is none.
     Current,
 }
 
@@ -70,12 +84,16 @@ pub type NewOffset = (String, i32, Result<i64, ApiError>);
 
 /// Computes the offsets that a reset would commit. As in Kafka's tool, an offset outside the log is clamped to the
 /// log's start or end.
+///
+/// # Errors
+///
+/// Fails if a request fails or is rejected.
 pub async fn compute_reset_offsets(
     client: &mut Client,
     group: &str,
     partitions: &[(String, i32)],
     target: ResetTarget,
-) -> Result<Vec<NewOffset>, CliError> {
+) -> Result<Vec<NewOffset>, ClientError> {
     let first = query_offsets(client, partitions, OffsetSpec::Earliest).await?;
     let ends = query_offsets(client, partitions, OffsetSpec::Latest).await?;
     let time_offsets = match target {
@@ -92,7 +110,7 @@ pub async fn compute_reset_offsets(
     let new = |key: &(String, i32)| -> Result<i64, ApiError> {
         let lookup = |offsets: &BTreeMap<(String, i32), Result<i64, ApiError>>| match offsets.get(key) {
             Some(offset) => offset.clone(),
-            None => Err(chronik_protocol::error::ErrorCode::UnknownTopicOrPartition.into()),
+            None => Err(ErrorCode::UnknownTopicOrPartition.into()),
         };
         let (first, end) = (lookup(&first)?, lookup(&ends)?);
         let current = committed.get(key).copied().filter(|offset| *offset >= 0);
@@ -114,4 +132,33 @@ pub async fn compute_reset_offsets(
         Ok(unclamped.clamp(first, end.max(first)))
     };
     Ok(partitions.iter().map(|key| (key.0.clone(), key.1, new(key))).collect())
+}
+
+/// Returns the state of a group if it has members, which prevent a reset. As with Kafka's tool, a group that does not
+/// exist can be reset, which creates it.
+///
+/// # Errors
+///
+/// Fails if a request fails or is rejected.
+pub async fn active_state(client: &mut Client, group: &str) -> Result<Option<String>, ClientError> {
+    match client.describe_group(group).await {
+        Ok(group) => Ok(Some(group.state).filter(|state| !matches!(state.as_str(), "Empty" | "Dead"))),
+        Err(e) if e.code() == Some(ErrorCode::GroupIdNotFound) => Ok(None),
+        Err(e) => Err(e),
+    }
+}
+
+/// Returns the offset that `spec` selects in each partition, or the partition's error.
+///
+/// # Errors
+///
+/// Fails if a request fails or is rejected.
+pub async fn query_offsets(
+    client: &mut Client,
+    partitions: &[(String, i32)],
+    spec: OffsetSpec,
+) -> Result<BTreeMap<(String, i32), Result<i64, ApiError>>, ClientError> {
+    let queries: Vec<_> = partitions.iter().map(|(topic, p)| (topic.clone(), *p, spec)).collect();
+    let results = client.list_offsets(&queries, Isolation::ReadUncommitted).await?;
+    Ok(results.into_iter().map(|(topic, p, offset)| ((topic, p), offset)).collect())
 }

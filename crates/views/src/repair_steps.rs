@@ -1,5 +1,5 @@
-//! Describes what offline nodes have left missing, and which command repairs it. `chronik cluster status` and
-//! `chronik doctor` print these steps.
+//! Describes what offline nodes have left missing, and which command repairs it. `chronik cluster status`,
+//! `chronik doctor` and the console show these steps.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,8 +9,9 @@ use chronik_metadata::balance::NodeState;
 use chronik_protocol::types::BrokerId;
 use tokio::time::timeout;
 
+use crate::assignment::Assignment;
 use crate::fenced::{CHECK_FENCED_NODE, running_but_fenced};
-use crate::reassignment::{Assignment, join};
+use crate::join;
 use crate::replicas::partitions;
 
 /// The time after which a health report is printed without repair steps.

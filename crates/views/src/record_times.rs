@@ -7,7 +7,7 @@ use chronik_client::{Client, ClientError, FetchLimits, Fetcher, Isolation, Offse
 use chronik_protocol::error::ErrorCode;
 use tokio::time::timeout;
 
-use crate::common::NODE_QUERY_TIMEOUT;
+use crate::NODE_QUERY_TIMEOUT;
 
 /// The limits of a fetch that needs only the first batch of each partition. The broker returns a larger batch only for
 /// one partition per request, so large batches take several requests.

@@ -13,12 +13,18 @@ const MAX_BATCH_BYTES_CONFIG: &str = "message.max.bytes";
 pub struct DiskUsage {
     /// The usable space in bytes, or `None` if the broker does not report it.
     pub free_bytes: Option<i64>,
+    /// The size of the volume in bytes, or `None` if the broker does not report it.
     pub total_bytes: Option<i64>,
     /// The reason why the broker rejects some or all writes, or `None` if no problem was found.
     pub problem: Option<String>,
 }
 
 impl DiskUsage {
+    /// Queries the disk usage of one broker.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a request fails or is rejected.
     pub async fn query(client: &mut Client, broker_id: i32) -> Result<DiskUsage, ClientError> {
         // An empty topic list returns the log directories without any partition details.
         let request = DescribeLogDirsRequest::default().with_topics(Some(Vec::new()));

@@ -1,11 +1,11 @@
-//! Helpers for the commands that count or move replicas.
+//! Lists the partitions that have replicas, and the nodes' drain settings and log sizes.
 
 use std::collections::BTreeMap;
 
 use chronik_client::{Client, ClientError, ConfigEntry, Metadata, PartitionInfo, Resource, ResourceType, TopicInfo};
 use tokio::time::timeout;
 
-use crate::common::NODE_QUERY_TIMEOUT;
+use crate::NODE_QUERY_TIMEOUT;
 
 /// The Chronik-specific broker config that makes the controller move leadership off a broker and assign it no new
 /// partitions.
@@ -31,6 +31,10 @@ pub fn broker_resource(id: i32) -> Resource {
 }
 
 /// Returns whether `broker.drain` is set on a node. Apache Kafka does not have that config.
+///
+/// # Errors
+///
+/// Fails if a request fails or is rejected.
 pub async fn is_drained(client: &mut Client, id: i32) -> Result<bool, ClientError> {
     let keys = [DRAIN_CONFIG.to_owned()];
     let configs = client.describe_configs(&broker_resource(id), Some(&keys)).await?;

@@ -1,0 +1,135 @@
+//! Produces records.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::Path;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use chronik_client::{Producer, ProducerOptions, partition_for_key};
+use chronik_security::acl::{Operation, ResourceType};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{Encoding, MAX_LIMIT, select_partitions};
+use crate::clients::KAFKA_REQUEST_TIMEOUT;
+use crate::context::Context;
+use crate::error::{Error, ErrorBody, Result};
+use crate::json::{Int64, within};
+
+/// The records to produce. Those for the same partition form one batch, which is written completely or not at all.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NewRecords {
+    #[schema(min_items = 1, max_items = 1000)]
+    records: Vec<NewRecord>,
+}
+
+/// A record to produce.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewRecord {
+    key: Option<NewPayload>,
+    /// The value. Null or no value produces a tombstone.
+    value: Option<NewPayload>,
+    #[serde(default)]
+    headers: Vec<NewHeader>,
+    /// The default is the partition that the Java client would choose for the key, or any partition if there is no key.
+    partition: Option<i32>,
+    /// The timestamp in milliseconds since the Unix epoch. The default is the current time.
+    timestamp_ms: Option<u64>,
+}
+
+/// A header to produce.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewHeader {
+    name: String,
+    value: Option<NewPayload>,
+}
+
+/// A string, which is stored as UTF-8, or an object as in the records that the API returns.
+#[derive(Deserialize, ToSchema)]
+#[serde(untagged, expecting = "expected a string, or an object with the fields encoding and data")]
+enum NewPayload {
+    Text(String),
+    Encoded { encoding: Encoding, data: String },
+}
+
+/// The result of each record, in the order of the request.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ProducedRecords {
+    records: Vec<ProducedRecord>,
+}
+
+/// Where a record was written, or why it was not.
+#[derive(Serialize, ToSchema)]
+struct ProducedRecord {
+    partition: i32,
+    offset: Option<Int64>,
+    error: Option<ErrorBody>,
+}
+
+/// Produce records
+///
+/// Needs WRITE on the topic, which must exist. The records are written with `acks=all`. If no record is written, the
+/// response is an error. If only some partitions fail, their records have an `error`.
+#[utoipa::path(post, path = "/topics/{topic}/records", tag = "records", request_body = NewRecords,
+    responses((status = OK, description = "The results.", body = ProducedRecords)))]
+pub(crate) async fn produce_records(
+    context: Context,
+    Path(topic): Path<String>,
+    Json(NewRecords { records }): Json<NewRecords>,
+) -> Result<Json<ProducedRecords>> {
+    within("the number of records", records.len(), MAX_LIMIT)?;
+    context.view("POST /api/v1/topics/{topic}/records").require(Operation::Write, ResourceType::Topic, &topic)?;
+    let mut client = context.client().await;
+    let options = ProducerOptions { auto_create: false, delivery_timeout: KAFKA_REQUEST_TIMEOUT, ..Default::default() };
+    let mut producer = Producer::open(&mut client, &topic, options).await?;
+    let info = producer.topic();
+    let (count, online) = (info.partitions.len(), info.partitions.iter().filter(|p| p.leader >= 0).collect::<Vec<_>>());
+    let choice = context.state.gateway.env().random.next_u64() as usize % online.len().max(1);
+    let any_partition = online.get(choice).map_or(0, |partition| partition.index);
+    let mut partitions = Vec::new();
+    for record in records {
+        let (key, value) = (decode(record.key)?, decode(record.value)?);
+        let all = select_partitions(count, &topic, record.partition)?;
+        let by_key = || key.as_ref().map_or(any_partition, |key| partition_for_key(key, all.end));
+        let partition = record.partition.unwrap_or_else(by_key);
+        let headers = record.headers.into_iter().map(|header| Ok((header.name, decode(header.value)?)));
+        let headers = headers.collect::<Result<Vec<_>>>()?;
+        let headers: Vec<_> = headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
+        let timestamp_ms = record.timestamp_ms.map_or(Ok(context.now_ms()), i64::try_from);
+        let timestamp_ms =
+            timestamp_ms.map_err(|_| Error::invalid("timestamp_ms must fit into a signed 64-bit integer"))?;
+        producer.push(Some(partition), timestamp_ms, key.as_deref(), value.as_deref(), &headers);
+        partitions.push(partition);
+    }
+    let batches = producer.flush(&mut client).await.into_iter();
+    let mut results: BTreeMap<_, _> =
+        batches.map(|batch| (batch.partition, batch.result.map_err(Error::from))).collect();
+    if results.values().all(Result::is_err)
+        && let Some((_, Err(error))) = results.pop_first()
+    {
+        return Err(error);
+    }
+    let result = |partition| match results.get_mut(&partition) {
+        Some(Ok(next)) => {
+            ProducedRecord { partition, offset: Some(Int64(std::mem::replace(next, *next + 1))), error: None }
+        }
+        failed => {
+            ProducedRecord { partition, offset: None, error: failed.and_then(|r| Some(r.as_ref().err()?.body.clone())) }
+        }
+    };
+    Ok(Json(ProducedRecords { records: partitions.into_iter().map(result).collect() }))
+}
+
+fn decode(payload: Option<NewPayload>) -> Result<Option<Vec<u8>>> {
+    let decode = |payload| match payload {
+        NewPayload::Encoded { encoding: Encoding::Base64, data } => {
+            BASE64.decode(data).map_err(|error| Error::invalid(format!("data is not valid base64: {error}")))
+        }
+        NewPayload::Text(data) | NewPayload::Encoded { data, .. } => Ok(data.into_bytes()),
+    };
+    payload.map(decode).transpose()
+}

@@ -1,0 +1,138 @@
+//! Streams the records that arrive in a topic.
+
+use std::time::Duration;
+
+use axum::extract::{Path, Query};
+use axum::response::Response;
+use chronik_client::{Client, FetchLimits, Fetcher, OffsetSpec};
+use chronik_protocol::error::ErrorCode;
+use serde::Serialize;
+use tokio::time::sleep;
+
+use super::filter::{Filter, record_params};
+use super::{Record, Source};
+use crate::clients::new_client;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::stream::{self, EventSender};
+
+/// The pause between fetches. With [`LIMITS`], it bounds the work of one stream.
+const FETCH_INTERVAL: Duration = Duration::from_millis(250);
+const LIMITS: FetchLimits = FetchLimits {
+    max_wait: Duration::from_millis(250),
+    min_bytes: 1,
+    max_bytes: 1 << 20,
+    partition_max_bytes: 256 << 10,
+};
+/// The maximum number of records in one event. Of more matches, only the newest are sent.
+const MAX_EVENT_RECORDS: usize = 200;
+/// The number of offsets by which the stream can trail a partition before it skips to the end.
+const MAX_BACKLOG: i64 = 5_000;
+
+record_params! { struct TailParams {} }
+
+/// The data of a `records` event.
+#[derive(Default, Serialize)]
+struct Batch {
+    records: Vec<Record>,
+    skipped: u64,
+    unavailable: Vec<i32>,
+}
+
+/// Stream new records
+///
+/// Returns a stream of server-sent events. A `records` event has the data `{"records", "skipped", "unavailable"}`: the
+/// new matching records, the number of records that were left out because they arrived too fast, and the partitions
+/// that cannot be read. The first event has no records, and marks the start. The events `heartbeat` and `end` are those
+/// of `/events`. To read every record, use `GET /topics/{topic}/records` with `order=oldest` and its cursor.
+#[utoipa::path(get, path = "/topics/{topic}/tail", tag = "records", params(TailParams),
+    responses((status = OK, description = "The event stream.", content_type = "text/event-stream", body = String)))]
+pub(crate) async fn tail_records(
+    context: Context,
+    Path(topic): Path<String>,
+    Query(params): Query<TailParams>,
+) -> Result<Response> {
+    let (filter, mut client) = (params.filter()?, new_client(&context));
+    let source = Source::open(&context, &mut client, topic, params.partition, params.isolation()).await?;
+    let mut tail = Tail { fetcher: source.fetcher(LIMITS), context: context.clone(), client, source, filter };
+    tail.start_missing_partitions().await?;
+    stream::open(&context, |events| async move { tail.run(&events).await })
+}
+
+struct Tail {
+    context: Context,
+    client: Client,
+    source: Source,
+    fetcher: Fetcher,
+    filter: Filter,
+}
+
+impl Tail {
+    async fn run(&mut self, events: &EventSender) -> Error {
+        let mut batch = Batch { unavailable: self.unavailable(), ..Batch::default() };
+        events.send("records", &batch).await;
+        loop {
+            let reported = std::mem::take(&mut batch.unavailable);
+            batch = match self.next_batch().await {
+                Ok(batch) => batch,
+                Err(error) => return error,
+            };
+            if !batch.records.is_empty() || batch.skipped > 0 || batch.unavailable != reported {
+                events.send("records", &batch).await;
+            }
+            let throttle = self.client.take_throttle();
+            self.context.state.accounts.of(&self.context.caller).throttle(throttle);
+            sleep(FETCH_INTERVAL.max(throttle)).await;
+        }
+    }
+
+    /// Starts to read the partitions that have no position yet at their ends, if their leaders are available.
+    async fn start_missing_partitions(&mut self) -> Result<()> {
+        if self.fetcher.positions().len() < self.source.partitions.len() {
+            for (partition, end) in self.source.offsets(&mut self.client, OffsetSpec::Latest).await? {
+                let is_missing = !self.fetcher.positions().contains_key(&(self.source.topic.clone(), partition));
+                if let Some(end) = end.ok().filter(|_| is_missing) {
+                    self.fetcher.seek(&self.source.topic, partition, end);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn unavailable(&self) -> Vec<i32> {
+        let is_unavailable = |partition: &i32| {
+            let key = (self.source.topic.clone(), *partition);
+            !self.fetcher.positions().contains_key(&key) || self.fetcher.unavailable().contains_key(&key)
+        };
+        self.source.partitions.clone().filter(is_unavailable).collect()
+    }
+
+    async fn next_batch(&mut self) -> Result<Batch> {
+        // A partition that stays unavailable is reported in the batch.
+        let _ = self.start_missing_partitions().await;
+        let (mut batch, mut matches) = (Batch::default(), Vec::new());
+        for fetched in self.fetcher.poll(&mut self.client).await? {
+            let key = (fetched.topic, fetched.partition);
+            for record in fetched.result? {
+                if self.filter.matches(&record) {
+                    matches.push((key.1, record));
+                }
+                tokio::task::coop::consume_budget().await;
+            }
+            let backlog = self.fetcher.positions().get(&key).map_or(0, |position| fetched.end - position);
+            if backlog > MAX_BACKLOG {
+                batch.skipped += backlog.unsigned_abs();
+                self.fetcher.seek(&key.0, key.1, fetched.end);
+            }
+        }
+        if self.fetcher.unavailable().values().any(|state| state.reason.is(ErrorCode::UnknownTopicOrPartition)) {
+            self.client.topic(&self.source.topic).await?;
+        }
+        matches.sort_by_key(|(_, record)| record.timestamp);
+        let excess = matches.len().saturating_sub(MAX_EVENT_RECORDS);
+        batch.skipped += excess as u64;
+        batch.records = matches[excess..].iter().map(|(partition, record)| Record::new(*partition, record)).collect();
+        batch.unavailable = self.unavailable();
+        Ok(batch)
+    }
+}

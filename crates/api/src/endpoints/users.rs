@@ -1,0 +1,94 @@
+//! SCRAM users.
+
+use axum::Json;
+use axum::extract::{Path, Query};
+use axum::http::StatusCode;
+use chronik_client::{CredentialChange, Mechanism};
+use chronik_config::Password;
+use chronik_security::Principal;
+use chronik_security::acl::{CLUSTER_NAME, Operation, ResourceType};
+use chronik_security::scram::DEFAULT_ITERATIONS;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::json::{Page, list_params};
+
+/// A user with SCRAM credentials. Users of other mechanisms are not stored in the cluster.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct User {
+    name: String,
+    /// For example `SCRAM-SHA-256`.
+    mechanisms: Vec<&'static str>,
+    /// Whether the user is in this node's `super.users`.
+    is_super_user: bool,
+}
+
+/// A new password.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NewPassword {
+    #[schema(min_length = 1)]
+    password: String,
+}
+
+list_params! { struct UserParams {} }
+
+/// List users
+///
+/// Needs DESCRIBE on the cluster.
+#[utoipa::path(get, path = "/users", tag = "security", params(UserParams),
+    responses((status = OK, description = "The users, sorted by name.", body = Page<User>)))]
+pub(crate) async fn list_users(context: Context, Query(params): Query<UserParams>) -> Result<Json<Page<User>>> {
+    let (paging, config) = (params.paging()?, context.state.gateway.config());
+    let mut users = context.client().await.describe_users(None).await?;
+    users.retain(|user| paging.matches(&user.name));
+    Ok(Json(paging.sorted_page(
+        users,
+        |a, b| a.name.cmp(&b.name),
+        |user| User {
+            mechanisms: user.mechanisms.iter().map(|(mechanism, _)| mechanism.name()).collect(),
+            is_super_user:
+                config.authorizer.iter().any(|rules| rules.super_users.contains(&Principal::user(&user.name))),
+            name: user.name,
+        },
+    )))
+}
+
+/// Create a user, or change a password
+///
+/// Stores credentials for SCRAM-SHA-256 and SCRAM-SHA-512. The user's sessions and Kafka connections end.
+#[utoipa::path(put, path = "/users/{user}", tag = "security", request_body = NewPassword,
+    responses((status = NO_CONTENT, description = "The password was set.")))]
+pub(crate) async fn set_password(
+    context: Context,
+    Path(user): Path<String>,
+    Json(NewPassword { password }): Json<NewPassword>,
+) -> Result<StatusCode> {
+    if password.is_empty() {
+        return Err(Error::invalid("the password must not be empty"));
+    }
+    // The broker would reject the request too, but only after this node has derived the keys.
+    context.view("PUT /api/v1/users/{user}").require(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME)?;
+    let (mut client, password) = (context.client().await, Password::new(password));
+    for mechanism in [Mechanism::ScramSha256, Mechanism::ScramSha512] {
+        let change = CredentialChange::Set { mechanism, password: password.clone(), iterations: DEFAULT_ITERATIONS };
+        client.alter_user(&user, &[change]).await?;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Delete a user
+///
+/// The user's sessions and Kafka connections end. Its ACLs remain.
+#[utoipa::path(delete, path = "/users/{user}", tag = "security",
+    responses((status = NO_CONTENT, description = "The user was deleted.")))]
+pub(crate) async fn delete_user(context: Context, Path(user): Path<String>) -> Result<StatusCode> {
+    let mut client = context.client().await;
+    let described = client.describe_users(Some(std::slice::from_ref(&user))).await?;
+    for (mechanism, _) in described.into_iter().flat_map(|user| user.mechanisms) {
+        client.alter_user(&user, &[CredentialChange::Remove(mechanism)]).await?;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,113 @@
+//! What the broker offers to the HTTP API, which is in a crate of its own (decision 0062).
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_config::{BrokerConfig, Roles};
+use chronik_env::Env;
+use chronik_protocol::peer::PeerRequestType;
+use chronik_protocol::types::BrokerId;
+use chronik_quorum::ControllerHandle;
+use parking_lot::Mutex;
+
+use super::activity::{Activity, Report, ReportQuery};
+use super::caller::HttpConnection;
+use crate::network::Network;
+use crate::peers::Connection;
+
+/// The HTTP API's access to one node's metadata and to the activity reports of all nodes. It applies no ACLs, so the
+/// API must check each result against the permissions of its [`Caller`](super::Caller).
+pub struct Gateway {
+    network: Arc<Network>,
+    activity: Arc<Activity>,
+    /// At most one idle connection for reports to each node.
+    idle: Mutex<HashMap<BrokerId, Connection>>,
+}
+
+impl Gateway {
+    pub(super) fn new(network: Arc<Network>, activity: Arc<Activity>) -> Self {
+        Gateway { network, activity, idle: Mutex::default() }
+    }
+
+    /// Returns the node's clock, RNG and threads.
+    pub fn env(&self) -> &Env {
+        &self.network.env
+    }
+
+    /// Returns the node's effective configuration.
+    pub fn config(&self) -> Arc<BrokerConfig> {
+        self.network.settings.config()
+    }
+
+    /// Returns the ID of this node.
+    pub fn node_id(&self) -> BrokerId {
+        self.network.settings.node_id()
+    }
+
+    /// Returns the handle to this node's metadata.
+    pub fn metadata(&self) -> &ControllerHandle {
+        &self.activity.broker.controller
+    }
+
+    /// Returns whether Kafka clients may use this node.
+    pub fn is_serving(&self) -> bool {
+        self.network.state.get().unready_reason().is_none()
+    }
+
+    /// Returns the reason why the API must not serve `connection`, because that would give the client more access than
+    /// the Kafka listeners do.
+    pub fn refusal(&self, connection: &HttpConnection) -> Option<&'static str> {
+        let config = self.config();
+        let listener = &config.listeners[connection.origin.listener];
+        let is_remote = !connection.origin.peer.ip().to_canonical().is_loopback();
+        if !config.is_http_api_enabled {
+            Some("the HTTP API and the console are disabled on this node (http.api.enable=false)")
+        } else if config.roles == Roles::ControllerOnly {
+            Some("a dedicated controller serves no clients; use the HTTP port of a broker, which shows all nodes")
+        } else if config.http_security_listener.is_some() {
+            None
+        } else if listener.tls.as_ref().is_some_and(|tls| tls.client_auth == chronik_config::ClientAuth::Required) {
+            Some("clients of this cluster need certificates; set http.security.listener.name to use the HTTP API")
+        } else if is_remote && listener.address.is_loopback() && !listener.authenticates() {
+            Some("the Kafka listener of this node accepts only local clients, so the HTTP API does too")
+        } else {
+            None
+        }
+    }
+
+    /// Asks `node`, which may be this node, for a report. The caller must apply a timeout.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node cannot be reached or is still starting.
+    pub async fn report(&self, node: BrokerId, query: ReportQuery) -> io::Result<Report> {
+        if node == self.node_id() {
+            return self.activity.clone().report(query).await.ok_or_else(|| io::Error::other("the node is stopping"));
+        }
+        let (peers, payload) = (&self.network.peers, query.encode());
+        let idle = self.idle.lock().remove(&node);
+        // An idle connection fails if the node has restarted since it was used.
+        if let Some(connection) = idle
+            && let Ok(report) = self.request_report(node, connection, payload.clone()).await
+        {
+            return Ok(report);
+        }
+        self.request_report(node, peers.connect_for_http(node).await?, payload).await
+    }
+
+    /// Closes the connections that [`Gateway::report`] keeps open.
+    pub fn close_idle_connections(&self) {
+        self.idle.lock().clear();
+    }
+
+    async fn request_report(&self, node: BrokerId, mut connection: Connection, payload: Bytes) -> io::Result<Report> {
+        let response = self.network.peers.call(&mut connection, PeerRequestType::Report, payload).await?;
+        self.idle.lock().insert(node, connection);
+        if response.is_empty() {
+            return Err(io::Error::other("the node is starting"));
+        }
+        Report::decode(&response).ok_or_else(|| io::Error::other("the node sent an invalid report"))
+    }
+}
