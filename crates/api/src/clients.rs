@@ -36,6 +36,8 @@ const MAX_THROTTLE_WAIT: Duration = Duration::from_secs(1);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const KAFKA_REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+/// The timeout of requests that only look something up, so that a frozen node delays a page only briefly.
+pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The state of each caller, by principal and IP address.
 #[derive(Default)]
@@ -88,8 +90,7 @@ impl Account {
         let permit = acquire(&self.requests).await;
         let left = self.busy_until.lock().saturating_duration_since(Instant::now());
         if left > MAX_THROTTLE_WAIT {
-            let message = format!("you have exceeded a client quota, and are throttled for {} ms", left.as_millis());
-            return Err(Error::too_many(message, left));
+            return Err(Error::throttled(left));
         }
         if !left.is_zero() {
             sleep(left).await;
@@ -183,6 +184,7 @@ impl Drop for ClientLease {
     fn drop(&mut self) {
         if let Some(mut client) = self.client.take() {
             client.close_busy_connections();
+            client.set_request_timeout(KAFKA_REQUEST_TIMEOUT);
             self.account.throttle(client.take_throttle());
             self.account.idle_clients.lock().push(client);
         }

@@ -10,7 +10,7 @@ use chronik_metadata::{Image, Topic};
 use chronik_protocol::error::ErrorCode;
 use chronik_security::acl::{CLUSTER_NAME, Operation, ResourceType};
 
-use crate::clients::{Accounts, ClientLease};
+use crate::clients::{Accounts, ClientLease, LOOKUP_TIMEOUT};
 use crate::error::{Error, Result};
 use crate::reports::{ReportCache, Reports};
 use crate::sessions::{Session, Sessions};
@@ -77,6 +77,13 @@ impl Context {
     /// Returns a Kafka client that acts as the caller.
     pub(crate) async fn client(&self) -> ClientLease {
         self.state.accounts.of(&self.caller).lease(self).await
+    }
+
+    /// Returns a Kafka client like [`Context::client`], with a short timeout for requests that change nothing.
+    pub(crate) async fn lookup_client(&self) -> ClientLease {
+        let mut client = self.client().await;
+        client.set_request_timeout(LOOKUP_TIMEOUT);
+        client
     }
 
     /// Asks the unfenced brokers for a report. Fenced brokers lead nothing, and may be slow to fail.

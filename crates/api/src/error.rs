@@ -52,6 +52,13 @@ impl Error {
         Error { retry_after: Some(retry_after), ..Error::new(StatusCode::TOO_MANY_REQUESTS, message) }
     }
 
+    pub(crate) fn throttled(time: Duration) -> Self {
+        Error::too_many(
+            format!("you have exceeded a client quota, and are throttled for {} ms", time.as_millis()),
+            time,
+        )
+    }
+
     /// Creates the error that a Kafka request would have returned.
     pub(crate) fn kafka(code: ErrorCode, message: impl Into<String>) -> Self {
         ApiError { code: code.code(), message: Some(message.into()) }.into()

@@ -68,8 +68,9 @@ async fn admit(state: Arc<State>, connection: HttpConnection, mut request: Reque
     }
     request.extensions_mut().insert(state.clone());
     let Some(context) = context else { return Ok(with_json_errors(next.run(request).await).await) };
-    let changes_metadata =
-        is_change && !request.uri().path().ends_with("/records") && request.uri().path() != "/session";
+    // A topic, a group or a user can be named `records` too.
+    let segments: Vec<_> = request.uri().path().split('/').skip(1).collect();
+    let changes_metadata = is_change && !matches!(segments[..], ["topics", _, "records"] | ["session"]);
     request.extensions_mut().insert(context.clone());
     let response = run_metered(&context, next.run(request)).await;
     if changes_metadata && response.status().is_success() {

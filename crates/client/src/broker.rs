@@ -100,6 +100,10 @@ impl BrokerConnection {
         self.is_broken
     }
 
+    pub(crate) fn set_request_timeout(&mut self, timeout: Duration) {
+        self.request_timeout = timeout;
+    }
+
     pub(crate) fn is_busy(&self) -> bool {
         self.connection.has_requests_in_flight()
     }

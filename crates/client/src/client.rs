@@ -72,9 +72,23 @@ impl Client {
         self.router.map_or_else(|| advertised.clone(), |router| router(id))
     }
 
-    /// Returns the longest time for which a broker has throttled a producer or fetcher since the last call (KIP-219).
+    /// Changes [`ClientOptions::request_timeout`], also for the open connections.
+    pub fn set_request_timeout(&mut self, timeout: Duration) {
+        self.options.request_timeout = timeout;
+        let connections = self.bootstrap_connection.iter_mut().chain(self.connections.values_mut());
+        connections.for_each(|connection| connection.set_request_timeout(timeout));
+    }
+
+    /// Returns the longest time for which a broker has throttled a producer or fetcher (KIP-219).
+    pub fn throttle(&self) -> Duration {
+        Duration::from_millis(self.throttle_ms.unsigned_abs().into())
+    }
+
+    /// Returns [`Client::throttle`], and resets it to zero.
     pub fn take_throttle(&mut self) -> Duration {
-        Duration::from_millis(std::mem::take(&mut self.throttle_ms).unsigned_abs().into())
+        let throttle = self.throttle();
+        self.throttle_ms = 0;
+        throttle
     }
 
     /// Closes the connections on which a canceled operation has left a response unread.

@@ -464,6 +464,7 @@ pub(crate) fn decode_batches(
 #[cfg(test)]
 mod tests {
     use chronik_protocol::builder::BatchBuilder;
+    use chronik_protocol::compression::Compression;
 
     use super::*;
 
@@ -503,6 +504,34 @@ mod tests {
         assert_eq!(position, 10);
         // With read_uncommitted there is no list of aborted transactions, so only the control records are skipped.
         assert_eq!(offsets(&log, &mut 0, &[]), [0, 1, 2, 3, 5, 6, 8, 9]);
+    }
+
+    /// Decodes from offset 0 with a budget of `max_bytes`. Returns the number of records and the next position.
+    fn decode_within(max_bytes: usize, batches: &[Bytes]) -> Result<(usize, i64), String> {
+        let (mut position, mut budget) = (0, DecodeBudget::new(max_bytes));
+        let records = decode_batches(batches.concat().into(), &mut position, Vec::new(), 1, &mut budget)?;
+        Ok((records.len(), position))
+    }
+
+    #[test]
+    fn exhausted_budget_leaves_the_position_at_the_first_record_that_was_not_returned() {
+        let (log, record_bytes) = ([batch(0, None), batch(2, None), marker(4, 7)], size_of::<FetchedRecord>() + 1);
+        for count in 1..=4 {
+            assert_eq!(decode_within(count * record_bytes, &log), Ok((count, count as i64)));
+        }
+        assert_eq!(decode_within(4 * record_bytes + 1, &log), Ok((4, 5)));
+    }
+
+    #[test]
+    fn batch_fails_if_its_bytes_or_the_headers_of_a_record_exceed_the_budget() {
+        let compressed = |value_bytes: usize, headers: usize| {
+            let mut builder = BatchBuilder::new().compression(Compression::Gzip, None);
+            builder.push(0, None, Some(&vec![0; value_bytes]), &vec![("", None); headers]);
+            [builder.build().expect("the batch should encode")]
+        };
+        assert_eq!(decode_within(10_000, &compressed(9_000, 10)), Ok((1, 1)));
+        assert!(decode_within(10_000, &compressed(11_000, 0)).is_err());
+        assert_eq!(decode_within(10_000, &compressed(0, 1_000)), Err("a record has too many headers (1000)".into()));
     }
 
     #[test]

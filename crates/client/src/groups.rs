@@ -138,6 +138,12 @@ impl Client {
         if broker.negotiated_version::<ConsumerGroupDescribeRequest>().is_ok() {
             let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![id.clone()]);
             let described = broker.call(&request).await?.groups.into_iter().next();
+            // The caller may not describe an assigned topic. DescribeGroups would report that the group does not exist.
+            if let Some(denied) =
+                described.as_ref().filter(|d| d.error_code == ErrorCode::TopicAuthorizationFailed.code())
+            {
+                check_error(denied.error_code, denied.error_message.as_ref())?;
+            }
             if let Some(described) = described.filter(|described| described.error_code == 0) {
                 let members = described.members.into_iter().map(|m| MemberDescription {
                     member_id: m.member_id.to_string(),

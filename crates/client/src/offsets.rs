@@ -49,8 +49,8 @@ impl OffsetSpec {
 pub type PartitionOffset = (String, i32, Result<i64, ApiError>);
 
 impl Client {
-    /// Looks up offsets and returns them sorted by topic and partition. Retries for up to 5 seconds while a partition
-    /// has no leader or its leader is not ready.
+    /// Looks up offsets and returns them sorted by topic and partition. While a partition has no leader or its leader
+    /// is not ready, retries for up to 5 seconds or the request timeout, whichever is shorter.
     ///
     /// # Errors
     ///
@@ -61,7 +61,7 @@ impl Client {
         partitions: &[(String, i32, OffsetSpec)],
         isolation: Isolation,
     ) -> Result<Vec<PartitionOffset>, ClientError> {
-        let deadline = Instant::now() + LEADER_WAIT_TIMEOUT;
+        let deadline = Instant::now() + LEADER_WAIT_TIMEOUT.min(self.options.request_timeout);
         loop {
             let results = self.list_offsets_once(partitions, isolation).await?;
             let is_leader_error = |e: &ApiError| {

@@ -77,7 +77,7 @@ list_params! {
     responses((status = OK, description = "The ACLs, sorted by principal and resource.", body = Page<Acl>)))]
 pub(crate) async fn list_acls(context: Context, Query(params): Query<AclParams>) -> Result<Json<Page<Acl>>> {
     let (paging, principal) = (params.paging()?, params.principal.as_deref().map(parse_principal).transpose()?);
-    let mut acls = context.client().await.describe_acls(&AclBindingFilter::ANY).await?;
+    let mut acls = context.lookup_client().await.describe_acls(&AclBindingFilter::ANY).await?;
     acls.retain(|AclBinding { pattern, entry }| {
         principal.as_ref().is_none_or(|principal| [principal, &Principal::user(WILDCARD)].contains(&&entry.principal))
             && (paging.matches(&pattern.name) || paging.matches(&entry.principal.to_string()))

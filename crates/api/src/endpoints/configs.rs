@@ -63,7 +63,7 @@ pub(crate) async fn list_configs(
     Query(params): Query<ConfigParams>,
 ) -> Result<Json<Page<Setting>>> {
     let (paging, resource) = (params.paging()?, path.resource(&context)?);
-    let mut entries = context.client().await.describe_configs(&resource, None).await?;
+    let mut entries = context.lookup_client().await.describe_configs(&resource, None).await?;
     entries.retain(|entry| paging.matches(&entry.name));
     let is_default = |entry: &ConfigEntry| config_source_name(entry.source) == "DEFAULT_CONFIG";
     let compare = |a: &ConfigEntry, b: &ConfigEntry| (is_default(a), &a.name).cmp(&(is_default(b), &b.name));

@@ -200,8 +200,8 @@ pub(crate) async fn list_groups(
 #[utoipa::path(get, path = "/groups/{group}", tag = "groups",
     responses((status = OK, description = "The group.", body = GroupDetails)))]
 pub(crate) async fn get_group(context: Context, Path(group): Path<String>) -> Result<Json<GroupDetails>> {
-    let description = describe(&mut *context.client().await, &group).await?;
     let view = context.view("GET /api/v1/groups/{group}");
+    let description = describe(&mut *context.lookup_client().await, &view, &group).await?;
     let (reports, stored) =
         (context.reports(&view.image, ReportQuery::Group(group.clone())).await, view.image.group(&group));
     // The report on one group does not repeat its ID.
@@ -231,11 +231,8 @@ pub(crate) async fn list_group_offsets(
     Query(params): Query<OffsetParams>,
 ) -> Result<Json<Page<GroupOffset>>> {
     let (view, paging) = (context.view("GET /api/v1/groups/{group}/offsets"), params.paging()?);
-    let mut client = context.client().await;
-    let mut description = describe(&mut client, &group).await?;
-    for member in &mut description.members {
-        member.assignment.retain(|(topic, _)| view.can_describe(ResourceType::Topic, topic));
-    }
+    let mut client = context.lookup_client().await;
+    let description = describe(&mut client, &view, &group).await?;
     let mut rows = group_progress(&mut client, &description).await?;
     drop(client);
     rows.retain(|row| paging.matches(&row.topic));
@@ -328,11 +325,16 @@ pub(crate) async fn delete_group(context: Context, Path(group): Path<String>) ->
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn describe(client: &mut Client, group: &str) -> Result<chronik_client::GroupDescription> {
-    client.describe_group(group).await.map_err(|error| match error.code() {
+/// Describes a group, without the assigned topics that the caller may not describe.
+async fn describe(client: &mut Client, view: &View, group: &str) -> Result<chronik_client::GroupDescription> {
+    let mut description = client.describe_group(group).await.map_err(|error| match error.code() {
         Some(code @ ErrorCode::GroupIdNotFound) => Error::kafka(code, format!("group {group} does not exist")),
         _ => error.into(),
-    })
+    })?;
+    for member in &mut description.members {
+        member.assignment.retain(|(topic, _)| view.can_describe(ResourceType::Topic, topic));
+    }
+    Ok(description)
 }
 
 fn member_count(group: &Group) -> usize {

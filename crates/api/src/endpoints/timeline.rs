@@ -78,13 +78,18 @@ pub(crate) async fn list_timeline(
 }
 
 fn is_visible(view: &View, event: &Event) -> bool {
-    let operation = if event.kind == EventKind::Config { Operation::DescribeConfigs } else { Operation::Describe };
+    let operations: &[_] = match event.kind {
+        EventKind::Config => &[Operation::DescribeConfigs],
+        // Users and ACLs need the first operation, and quotas need the second.
+        EventKind::Security => &[Operation::Describe, Operation::DescribeConfigs],
+        _ => &[Operation::Describe],
+    };
     let (resource_type, name) = match &event.subject {
         Subject::Cluster | Subject::Node(_) => (ResourceType::Cluster, CLUSTER_NAME),
         Subject::Topic(name) => (ResourceType::Topic, name.as_str()),
         Subject::Group(name) => (ResourceType::Group, name.as_str()),
     };
-    view.allows(operation, resource_type, name)
+    operations.iter().all(|operation| view.allows(*operation, resource_type, name))
 }
 
 impl From<EventKind> for TimelineKind {

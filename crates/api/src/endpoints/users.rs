@@ -42,7 +42,7 @@ list_params! { struct UserParams {} }
     responses((status = OK, description = "The users, sorted by name.", body = Page<User>)))]
 pub(crate) async fn list_users(context: Context, Query(params): Query<UserParams>) -> Result<Json<Page<User>>> {
     let (paging, config) = (params.paging()?, context.state.gateway.config());
-    let mut users = context.client().await.describe_users(None).await?;
+    let mut users = context.lookup_client().await.describe_users(None).await?;
     users.retain(|user| paging.matches(&user.name));
     Ok(Json(paging.sorted_page(
         users,

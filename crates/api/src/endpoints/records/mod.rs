@@ -19,6 +19,7 @@ use utoipa::ToSchema;
 
 use self::filter::record_params;
 use self::scan::{Scan, ScanLimits};
+use crate::clients::{KAFKA_REQUEST_TIMEOUT, LOOKUP_TIMEOUT};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::{Int64, within};
@@ -206,8 +207,13 @@ impl Source {
         fetcher
     }
 
-    async fn offsets(&self, client: &mut Client, spec: OffsetSpec) -> Result<BTreeMap<i32, PartitionResult<i64>>> {
-        let queries: Vec<_> = self.partitions.clone().map(|index| (self.topic.clone(), index, spec)).collect();
+    async fn offsets(
+        &self,
+        client: &mut Client,
+        partitions: impl Iterator<Item = i32>,
+        spec: OffsetSpec,
+    ) -> Result<BTreeMap<i32, PartitionResult<i64>>> {
+        let queries: Vec<_> = partitions.map(|index| (self.topic.clone(), index, spec)).collect();
         let results = client.list_offsets_once(&queries, self.isolation).await?;
         Ok(results.into_iter().map(|(_, index, offset)| (index, offset)).collect())
     }
@@ -215,10 +221,14 @@ impl Source {
     /// Returns the offsets to read in each partition. For an unavailable partition, returns the error and the offset at
     /// which a later request should start, if that is known.
     async fn ranges(&self, client: &mut Client, start: Start, is_backward: bool) -> Result<Vec<scan::PartitionRange>> {
-        let firsts = self.offsets(client, OffsetSpec::Earliest).await?;
-        let ends = self.offsets(client, OffsetSpec::Latest).await?;
+        client.set_request_timeout(LOOKUP_TIMEOUT);
+        let firsts = self.offsets(client, self.partitions.clone(), OffsetSpec::Earliest).await?;
+        // A leader that did not respond is not asked again. The others get more time, because they may read from disk.
+        client.set_request_timeout(KAFKA_REQUEST_TIMEOUT);
+        let available: Vec<_> = firsts.iter().filter(|(_, first)| first.is_ok()).map(|(index, _)| *index).collect();
+        let ends = self.offsets(client, available.iter().copied(), OffsetSpec::Latest).await?;
         let times = match start {
-            Start::Time(time_ms) => self.offsets(client, OffsetSpec::At(time_ms)).await?,
+            Start::Time(time_ms) => self.offsets(client, available.into_iter(), OffsetSpec::At(time_ms)).await?,
             _ => BTreeMap::new(),
         };
         let range = |partition: i32| {

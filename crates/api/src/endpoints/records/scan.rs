@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use chronik_client::{ApiError, Client, FetchLimits, Fetcher};
+use chronik_client::{ApiError, Client, ClientError, FetchLimits, Fetcher};
 use chronik_protocol::error::ErrorCode;
 use tokio::time::Instant;
 
@@ -62,6 +62,10 @@ pub(super) struct Scan {
     scanned: usize,
     /// The size of all matches that have not been returned.
     buffered_bytes: usize,
+    /// Whether the cursor has moved. Until then, the scan ignores its budget.
+    has_progress: bool,
+    /// Whether a broker has withheld records because the caller has exceeded a quota.
+    is_throttled: bool,
 }
 
 impl Lane {
@@ -90,6 +94,8 @@ impl Scan {
             deadline: Instant::now() + SCAN_TIME,
             scanned: 0,
             buffered_bytes: 0,
+            has_progress: false,
+            is_throttled: false,
         }
     }
 
@@ -106,6 +112,9 @@ impl Scan {
                 None => self.read_window(client, index, self.limits.records - records.len()).await?,
             }
         }
+        if self.is_throttled && !self.has_progress {
+            return Err(Error::throttled(client.throttle()));
+        }
         let failed = self.lanes.iter().filter_map(|lane| Some((lane.range.partition, lane.range.error.as_ref()?)));
         Ok(RecordPage {
             records,
@@ -119,9 +128,10 @@ impl Scan {
     /// Returns the partition whose next match, or whose next unread record, comes first. Once the budget is used up,
     /// only the matches count.
     fn next_lane(&self) -> Option<usize> {
-        let can_read = self.scanned < self.limits.scanned
+        let has_budget = self.scanned < self.limits.scanned
             && self.buffered_bytes < MAX_RESPONSE_BYTES
             && Instant::now() < self.deadline;
+        let can_read = !self.is_throttled && (has_budget || !self.has_progress);
         let rank = |(index, lane): (usize, &Lane)| {
             let time_ms = match lane.matches.front() {
                 Some(record) => Some(record.timestamp_ms),
@@ -139,7 +149,9 @@ impl Scan {
         let Scan { topic, fetcher, filter, is_backward, deadline, .. } = self;
         let lane = &mut self.lanes[index];
         let (key, Range { start, end }) = ((topic.clone(), lane.range.partition), lane.range.offsets.clone());
-        let size = lane.window.min(end - start).min((self.limits.scanned - self.scanned).max(1) as i64);
+        // A backward window is lost if the deadline or a quota interrupts it. One offset always needs only one fetch.
+        let max_size = if *is_backward && !self.has_progress { 1 } else { self.limits.scanned - self.scanned };
+        let size = lane.window.min(end - start).min(max_size.max(1) as i64);
         let window = if *is_backward { end - size..end } else { start..start + size };
         fetcher.clear();
         fetcher.seek(topic, key.1, window.start);
@@ -151,15 +163,19 @@ impl Scan {
             && (*is_backward || !found.is_full(wanted))
             && (fetches == 0 || Instant::now() < *deadline)
         {
-            let records = match fetch(fetcher, client, &key).await? {
+            let records = match fetch(fetcher, client, &key, position).await? {
                 Ok(records) => records,
+                Err(_) if !client.throttle().is_zero() => {
+                    self.is_throttled = true;
+                    break;
+                }
                 Err(error) => {
                     lane.range.error = Some(error);
                     return Ok(());
                 }
             };
             let next = fetcher.positions().get(&key).copied().unwrap_or(window.end);
-            // A fetch without progress has reached the end of the partition.
+            // If a fetch makes no progress, compaction has removed the rest of the partition.
             (position, fetches) = (if next > position { next } else { window.end }, fetches + 1);
             for record in records.iter().take_while(|record| record.offset < window.end) {
                 if !*is_backward && found.is_full(wanted)
@@ -184,7 +200,8 @@ impl Scan {
         }
         lane.matches = if *is_backward { found.records.into_iter().rev().collect() } else { found.records };
         lane.reached_ms = reached_ms.or(lane.reached_ms);
-        lane.window = if fetches == 1 { size.saturating_mul(4) } else { size };
+        lane.window = if fetches == 1 { lane.window.max(size.saturating_mul(4)) } else { size };
+        self.has_progress |= fetches > 0;
         self.buffered_bytes += found.bytes;
         Ok(())
     }
@@ -225,15 +242,25 @@ impl WindowMatches {
     }
 }
 
-/// Fetches from one partition. The inner error affects only that partition.
+/// Fetches from one partition at `position`. The inner error affects only that partition. It includes the empty
+/// response that a throttled client gets.
 async fn fetch(
     fetcher: &mut Fetcher,
     client: &mut Client,
     key: &(String, i32),
+    position: i64,
 ) -> Result<super::PartitionResult<Vec<chronik_client::FetchedRecord>>> {
-    match fetcher.poll(client).await?.pop().map(|fetched| fetched.result) {
-        Some(Err(error)) if error.is(ErrorCode::TopicAuthorizationFailed) => Err(error.into()),
-        Some(result) => Ok(result),
+    let fetched = match fetcher.poll(client).await {
+        Err(ClientError::Records(reason)) => {
+            return Ok(Err(ApiError { message: Some(reason), ..ErrorCode::InvalidRecord.into() }));
+        }
+        fetched => fetched?.pop(),
+    };
+    match fetched.map(|fetched| (fetched.result, fetched.end)) {
+        Some((Err(error), _)) if error.is(ErrorCode::TopicAuthorizationFailed) => Err(error.into()),
+        // The high watermark of a new leader can be behind that of its predecessor.
+        Some((Ok(_), end)) if end <= position => Ok(Err(ErrorCode::OffsetNotAvailable.into())),
+        Some((result, _)) => Ok(result),
         None => {
             Ok(Err(fetcher.unavailable().get(key).map_or(ErrorCode::LeaderNotAvailable.into(), |u| u.reason.clone())))
         }

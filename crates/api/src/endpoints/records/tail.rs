@@ -88,10 +88,13 @@ impl Tail {
 
     /// Starts to read the partitions that have no position yet at their ends, if their leaders are available.
     async fn start_missing_partitions(&mut self) -> Result<()> {
-        if self.fetcher.positions().len() < self.source.partitions.len() {
-            for (partition, end) in self.source.offsets(&mut self.client, OffsetSpec::Latest).await? {
-                let is_missing = !self.fetcher.positions().contains_key(&(self.source.topic.clone(), partition));
-                if let Some(end) = end.ok().filter(|_| is_missing) {
+        let is_missing = |index: &i32| !self.fetcher.positions().contains_key(&(self.source.topic.clone(), *index));
+        let missing: Vec<_> = self.source.partitions.clone().filter(is_missing).collect();
+        if !missing.is_empty() {
+            for (partition, end) in
+                self.source.offsets(&mut self.client, missing.into_iter(), OffsetSpec::Latest).await?
+            {
+                if let Ok(end) = end {
                     self.fetcher.seek(&self.source.topic, partition, end);
                 }
             }
