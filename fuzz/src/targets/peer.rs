@@ -1,7 +1,8 @@
-//! Fuzzes the decoding of inter-node messages: request and response frames, discovery messages, message fragments and
-//! join responses.
+//! Fuzzes the decoding of inter-node messages: request and response frames, discovery messages, message fragments, join
+//! responses and activity reports.
 
 use bytes::{Bytes, BytesMut};
+use chronik_broker::{Report, ReportQuery};
 use chronik_protocol::peer::{self, Chunk, PeerRequest, PeerRequestType};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_quorum::membership::{self, DiscoveryInfo, QuorumView};
@@ -11,15 +12,20 @@ use crate::budget;
 
 const PER_BYTE: usize = 256;
 const FIXED: usize = 16 * 1024;
+/// serde reserves up to 1 MiB for an array before it reads the elements.
+const FIXED_FOR_REPORT: usize = FIXED + (1 << 20);
 
 pub(super) fn run(input: &[u8]) {
     let ([mode], rest) = split_control(input);
-    budget::proportional(rest.len(), PER_BYTE, FIXED, || match mode % 5 {
+    let mode = mode % 7;
+    budget::proportional(rest.len(), PER_BYTE, if mode == 6 { FIXED_FOR_REPORT } else { FIXED }, || match mode {
         0 => request(rest),
         1 => responses(rest),
         2 => discovery(rest),
         3 => drop(Chunk::decode(Bytes::copy_from_slice(rest))),
-        _ => drop(membership::decode_join_response(rest)),
+        4 => drop(membership::decode_join_response(rest)),
+        5 => drop(ReportQuery::decode(rest)),
+        _ => drop(Report::decode(rest)),
     });
 }
 
@@ -85,5 +91,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     };
     let other_seeds =
         [b"\x01\0\0\0\x07\0\0\0\x07yes\0\0\0\x04\0\0\0\x08".to_vec(), [b"\x02", &info.encode()[..]].concat(), vec![3]];
-    requests.into_iter().chain(other_seeds).collect()
+    let query = b"\x05\x81\xa5Group\xa1g".to_vec();
+    let report = b"\x06\x82\xa6status\x81\xa7version\xa11\
+        \xa3lag\x91\x94\xa1g\xc4\x10\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\x02\x92\x03\xc0";
+    requests.into_iter().chain(other_seeds).chain([query, report.to_vec()]).collect()
 }

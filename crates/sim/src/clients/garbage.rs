@@ -14,16 +14,16 @@ use crate::sim_env::{SimNet, address_of};
 
 /// Sends requests to random nodes until the run ends.
 pub async fn send(run: RunContext) {
-    use PeerRequestType::{Controller, Discovery, Poll, Raft};
+    use PeerRequestType::{Controller, Discovery, Poll, Raft, Relay, Report};
     while !run.is_over() {
         let image = run.checker.lock().newest_image().unwrap_or_default();
         let request = PeerRequest {
             correlation_id: 1,
             cluster_id: image.cluster_id().unwrap_or_default().to_owned(),
-            request_type: [Controller, Discovery, Poll, Raft][run.below(4) as usize],
+            request_type: [Controller, Discovery, Poll, Raft, Relay, Report][run.below(6) as usize],
             link: run.random.next_u64(),
             connection: 1,
-            // Neither a Raft message nor a controller request can start with this byte.
+            // No Raft message, controller request, relayed client or report query can start with this byte.
             body: [0xff].into_iter().chain((0..run.below(40)).map(|_| run.below(256) as u8)).collect(),
         };
         let host = &run.peers[run.below(run.peers.len() as u64) as usize];

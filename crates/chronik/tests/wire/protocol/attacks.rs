@@ -3,10 +3,11 @@
 
 use crate::support::errors::*;
 use chronik_protocol::messages::*;
-use chronik_protocol::peer::{PeerRequest, PeerRequestType};
+use chronik_protocol::peer::PeerRequestType::{Chunk, Controller, Discovery, Poll, Raft, Relay, Report};
 use chronik_protocol::{Uuid, api};
 
 use crate::protocol::authorization::{User, acl_filter, broker, fetch, text, topic};
+use crate::protocol::trust::{cluster_id, serves_peer_request};
 
 const ALL: i8 = 2;
 const EVERY_TOPIC: (i8, &str, i8) = (2, "*", 3);
@@ -63,13 +64,12 @@ fn client_cannot_impersonate_a_node() {
     assert_eq!(error("reader", 15, fetch(15, "", id, 0)), NONE);
     assert_eq!(error("reader", 15, as_replica(2)), TOPIC_AUTHORIZATION_FAILED);
     assert_eq!(error("reader", 12, fetch(12, "__meta", Uuid::nil(), 0)), TOPIC_AUTHORIZATION_FAILED);
-    for kind in [PeerRequestType::Discovery, PeerRequestType::Raft, PeerRequestType::Controller, PeerRequestType::Chunk]
-    {
-        let (cluster_id, body) = (String::new(), Default::default());
-        let mut reader = User::authenticate(&broker, "reader");
-        let request = PeerRequest { correlation_id: 1, cluster_id, request_type: kind, link: 1, connection: 1, body };
-        reader.conn.send(&request.encode()).expect("request should be sent");
-        assert!(reader.conn.recv().is_err(), "{kind:?}");
+    let cluster_id = cluster_id(&mut admin);
+    for kind in [Discovery, Raft, Controller, Chunk, Poll, Relay, Report] {
+        assert!(!serves_peer_request(&mut User::authenticate(&broker, "reader"), &cluster_id, kind), "{kind:?}");
+    }
+    for kind in [Discovery, Relay, Report] {
+        assert!(serves_peer_request(&mut User::authenticate(&broker, "admin"), &cluster_id, kind), "{kind:?}");
     }
     let log = broker.log();
     assert!(

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use chronik_protocol::Uuid;
 use chronik_protocol::messages::*;
+use chronik_protocol::peer::PeerRequestType::{Discovery, Relay, Report};
 use chronik_protocol::peer::{PeerRequest, PeerRequestType};
 
 use crate::protocol::authorization::{User, broker, fetch, produce, text, topic};
@@ -43,10 +44,20 @@ fn open_broker() -> (Broker, SocketAddr, Uuid) {
     (broker, controller, Uuid::from_bytes(id))
 }
 
-fn is_accepted_as_node(address: SocketAddr) -> bool {
-    let (cluster_id, request_type, body) = (String::new(), PeerRequestType::Discovery, Default::default());
+pub fn cluster_id(user: &mut User) -> String {
+    let response = user.call(12, MetadataRequest::default()).expect("request should get a response");
+    response.cluster_id.expect("response should have a cluster ID").to_string()
+}
+
+/// Sends an inter-node request, and returns whether it gets a response. A Relay request is for `User:admin`.
+pub fn serves_peer_request(user: &mut User, cluster_id: &str, request_type: PeerRequestType) -> bool {
+    let body: &[u8] = match request_type {
+        Relay => b"\x83\xa9principal\xaaUser:admin\xa4peer\x81\xa2V4\x92\x94\x0a\0\0\x01\x50\xa8listener\xa9PLAINTEXT",
+        Report => b"\xa6Status",
+        _ => b"",
+    };
+    let (cluster_id, body) = (cluster_id.to_owned(), body.into());
     let request = PeerRequest { correlation_id: 1, cluster_id, request_type, link: 1, connection: 1, body };
-    let mut user = anonymous(address);
     user.conn.send(&request.encode()).expect("request should be sent");
     user.conn.recv().is_ok()
 }
@@ -54,11 +65,31 @@ fn is_accepted_as_node(address: SocketAddr) -> bool {
 #[test]
 fn node_protocol_needs_the_controller_listener_and_cluster_action() {
     let (broker, controller, _) = open_broker();
-    assert_eq!([broker.address, controller].map(is_accepted_as_node), [false, true]);
+    let cluster_id = cluster_id(&mut anonymous(broker.address));
+    let served = |address| {
+        [Discovery, Relay, Report].map(|kind| serves_peer_request(&mut anonymous(address), &cluster_id, kind))
+    };
+    assert_eq!([broker.address, controller].map(served), [[false; 3], [true; 3]]);
     anonymous(broker.address).acl("ANONYMOUS", false, CLUSTER_ACTION, CLUSTER);
-    assert_eq!([broker.address, controller].map(is_accepted_as_node), [false, false]);
+    assert_eq!([broker.address, controller].map(served), [[false; 3]; 2]);
     for reason in ["nodes must send this request to listener CONTROLLER\",", "not authorized as a cluster node\","] {
         assert!(broker.wait_for_log(0, reason, LOG_TIMEOUT), "{}", broker.log());
+    }
+}
+
+/// The relayed client is a super user on the listener that nodes use, so it could otherwise act as a node.
+#[test]
+fn relayed_connection_serves_only_kafka_requests() {
+    let broker = broker();
+    if broker.is_apache_kafka() {
+        return;
+    }
+    for kind in [Discovery, Relay, Report] {
+        let mut node = User::authenticate(&broker, "admin");
+        let id = cluster_id(&mut node);
+        assert!(serves_peer_request(&mut node, &id, Relay));
+        assert_eq!(cluster_id(&mut node), id);
+        assert!(!serves_peer_request(&mut node, &id, kind), "{kind:?}");
     }
 }
 
