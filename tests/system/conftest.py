@@ -15,7 +15,9 @@ from system.harness.disks import unmount_below
 from system.harness.process import TESTS, Unsupported, clear_broker_environment
 from system.harness.terminal import Terminal
 
-pytest.register_assert_rewrite(*(f"system.{name}" for name in ("apps", "bank", "chaos", "kill", "records", "security")))
+pytest.register_assert_rewrite(
+    *(f"system.{name}" for name in ("api", "apps", "bank", "chaos", "kill", "records", "security"))
+)
 
 FAILED = pytest.StashKey[bool]()
 """Set on a test that has failed, and on its class, module and package."""

@@ -1,0 +1,1 @@
+"""Tests of the HTTP API. Real Kafka clients and the command line are the reference."""
