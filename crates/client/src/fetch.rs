@@ -463,8 +463,8 @@ pub(crate) fn decode_batches(
 
 #[cfg(test)]
 mod tests {
+    use chronik_protocol::batch::Compression;
     use chronik_protocol::builder::BatchBuilder;
-    use chronik_protocol::compression::Compression;
 
     use super::*;
 

@@ -79,7 +79,9 @@ def open_transaction(cluster: Cluster, transactional_id: str, *topics: str) -> P
 
 def read_all(cluster: Cluster, topic: str, uncommitted: bool = False) -> list[Record]:
     """Returns a topic's records, sorted by partition and offset."""
-    isolation, records, ends = "read_uncommitted" if uncommitted else "read_committed", [], set()
+    isolation = "read_uncommitted" if uncommitted else "read_committed"
+    records: list[Record] = []
+    ends: set[int | None] = set()
 
     def has_read_all() -> bool:
         for message in client.consume(10_000, 0.02):

@@ -46,9 +46,9 @@ def test_other_websites_cannot_use_an_open_cluster(api: Api):
             assert response.status == 403 and "Access-Control-Allow-Origin" not in response.headers, headers
     own = api.with_headers({"Origin": f"http://{api.address}", "Sec-Fetch-Site": "same-origin"})
     own.call("POST", "/topics", {"name": "forged"})
-    headers = own.send("GET", "/topics").headers
-    assert (headers["X-Content-Type-Options"], headers["Cache-Control"]) == ("nosniff", "no-store")
-    assert "default-src 'none'" in headers["Content-Security-Policy"]
+    returned = own.send("GET", "/topics").headers
+    assert (returned["X-Content-Type-Options"], returned["Cache-Control"]) == ("nosniff", "no-store")
+    assert "default-src 'none'" in returned["Content-Security-Policy"]
 
 
 def test_secured_cluster_needs_a_login_on_a_plain_http_port(start_cluster):
@@ -92,7 +92,7 @@ def test_password_guessing_on_one_connection_is_rate_limited(start_cluster, endp
 
 
 def test_caller_has_at_most_16_streams(api: Api):
-    caller, target = replace(api, source_ip="127.0.0.7"), path("events", watch="/nodes")
+    caller, target = replace(api, source_ip="127.0.0.7"), path("events", watch="/topics")
     with contextlib.ExitStack() as cleanup:
         streams = [cleanup.enter_context(caller.stream(target)) for _ in range(16)]
         assert caller.error("GET", target) == (429, "TOO_MANY_REQUESTS")
@@ -105,7 +105,7 @@ def test_caller_has_at_most_16_streams(api: Api):
 
 def can_open_stream(api: Api) -> bool:
     with api.connect() as connection:
-        connection.request("GET", "/api/v1/events?watch=/nodes")
+        connection.request("GET", "/api/v1/events?watch=/topics")
         with connection.getresponse() as response:
             return response.status == 200
 

@@ -8,6 +8,7 @@ from system.api.test_exposure import assert_refused
 from system.clients.test_roles import CONTROLLERS, IsolatedCluster
 from system.harness.cluster import SHORT_TIMEOUTS, Cluster, Node
 from system.harness.raw_client import RawClient
+from system.security.client import in_parallel
 
 MAX_RESPONSE_S = 7.5
 """The time limit for a list while a node is down. It is below the timeout of the API's Kafka requests."""
@@ -62,8 +63,8 @@ def add_group_of_both_topics(cluster: Cluster, coordinator: Node) -> str:
     return group
 
 
-def test_frozen_node_is_unreachable_before_it_is_fenced(start_cluster):
-    cluster = start_cluster(nodes=3, settings={"broker.session.timeout.ms": 600_000})
+def test_frozen_node_is_unreachable_and_delays_responses_only_briefly(start_cluster):
+    cluster = start_cluster(nodes=3)
     RawClient(cluster).wait_for_voters()
     victim, survivor = cluster.others(cluster.controller())
     api = prepare(cluster, victim, survivor)
@@ -71,9 +72,12 @@ def test_frozen_node_is_unreachable_before_it_is_fenced(start_cluster):
     # The API's connections to the victim stay open.
     api.get("topics", "lost", "records")
     victim.suspend()
+    # The controller fences the victim within seconds, so the requests that should precede that are concurrent.
+    targets = [("topics", "lost", "records"), ("groups", group, "offsets"), ("topics", "lost", "partitions")]
+    page, offsets, partitions = in_parallel(lambda segments: timed_get(api, *segments), targets)
+    assert list(page["unavailable"]) == ["0"] and [row["lag"] for row in offsets["items"]] == [3, None]
+    assert partitions["items"][0]["end_offset"] is None
     assert_figures_are_unknown(api, victim, group)
-    described = api.get("cluster")
-    assert described["rates"] is None and not described["nodes"][victim.number - 1]["is_fenced"]
     victim.resume()
     api.wait_for("/topics/lost", lambda topic: topic["records"] == 3)
 

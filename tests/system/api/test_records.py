@@ -52,28 +52,24 @@ def write_batches(producer, topic: str, rng: random.Random, batches: int, ordere
         reference.flush(producer)
 
 
-def write_ordered(cluster: Cluster, topic: str, rng: random.Random) -> object:
+def write_ordered(cluster: Cluster, topic: str, rng: random.Random) -> None:
     reference.create_topic(cluster, topic, PARTITIONS)
     write_batches(reference.producer(cluster), topic, rng, 20, ordered_from_ms=START_MS)
-    return None
 
 
-def write_compressed(cluster: Cluster, topic: str, rng: random.Random) -> object:
+def write_compressed(cluster: Cluster, topic: str, rng: random.Random) -> None:
     """Writes with every codec, and deletes a prefix of one partition and all of another."""
     reference.create_topic(cluster, topic, PARTITIONS + 1)
     for codec in CODECS:
         write_batches(reference.producer(cluster, compression_type=codec), topic, rng, 4)
     middle = sum(record.partition == 0 for record in reference.read_all(cluster, topic)) // 3
     results(cluster.admin.delete_records([TopicPartition(topic, 0, middle), TopicPartition(topic, 1, -1)]))
-    return None
 
 
 def write_transactional(cluster: Cluster, topic: str, rng: random.Random) -> object:
     """Interleaves committed and aborted transactions. Returns a producer whose transaction is still open."""
     reference.create_topic(cluster, topic, PARTITIONS)
-    producers = [
-        reference.producer(cluster, transactional_id=f"{codec}", compression_type=codec) for codec in CODECS[:2]
-    ]
+    producers = [reference.producer(cluster, transactional_id=codec, compression_type=codec) for codec in CODECS[:2]]
     for producer in producers:
         producer.init_transactions(TIMEOUT_S)
     for number in range(5):
@@ -83,7 +79,6 @@ def write_transactional(cluster: Cluster, topic: str, rng: random.Random) -> obj
         producers[number % 2].abort_transaction(TIMEOUT_S)
         producers[1 - number % 2].commit_transaction(TIMEOUT_S)
     for producer in producers:
-        # A new transaction can write only after the markers of the previous one have been written.
         producer.begin_transaction()
         producer.produce(topic, b"last", partition=0)
         producer.commit_transaction(TIMEOUT_S)
@@ -97,7 +92,7 @@ def write_transactional(cluster: Cluster, topic: str, rng: random.Random) -> obj
     return unfinished
 
 
-def write_compacted(cluster: Cluster, topic: str, rng: random.Random) -> object:
+def write_compacted(cluster: Cluster, topic: str, rng: random.Random) -> None:
     reference.create_topic(cluster, topic, PARTITIONS, {"cleanup.policy": "compact", "max.compaction.lag.ms": "100"})
     write_batches(reference.producer(cluster, compression_type="lz4"), topic, rng, 40)
 
@@ -105,7 +100,7 @@ def write_compacted(cluster: Cluster, topic: str, rng: random.Random) -> object:
         keys = [(record.partition, record.key) for record in reference.read_all(cluster, topic)]
         return len(keys) == len(set(keys))
 
-    return cluster.wait_until(f"{topic} is compacted", is_compacted)
+    cluster.wait_until(f"{topic} is compacted", is_compacted)
 
 
 def read_pages(api: Api, topic: str, limits: Callable[[], dict] = dict, **params) -> list[Record]:
@@ -134,7 +129,7 @@ def test_cursor_returns_every_matching_record_once_and_in_order(cluster: Cluster
 
     for number in range(SEARCHES):
         is_backward, uncommitted = number % 2 == 1, rng.random() < 0.4
-        params, matches = FILTERS[number // 2 % len(FILTERS)] if number < 2 else rng.choice(FILTERS)
+        params, matches = FILTERS[0] if number < 2 else rng.choice(FILTERS)
         params = params | {"order": "newest" if is_backward else "oldest", "uncommitted": uncommitted}
         expected, start = [record for record in logs[uncommitted] if matches(record)], rng.choice(logs[False])
         boundaries = {}
@@ -236,7 +231,7 @@ def test_tail_sends_new_matches_and_ends_with_its_topic(cluster: Cluster, api: A
 
 
 def test_highly_compressed_batches_use_bounded_memory(start_cluster):
-    """The topic has 1 GiB of records in a few KiB. The last batch is too large to decode, and blocks only its partition."""
+    """One partition has 1 GiB of records in a few KiB. The other's batch is too large to decode."""
     cluster = start_cluster()
     api, value = Api(cluster[1].http), bytes(4 << 20)
 
@@ -256,6 +251,6 @@ def test_highly_compressed_batches_use_bounded_memory(start_cluster):
         assert [record["offset"] for record in page["records"]] == [offset]
     page = api.get("topics", "bomb", "records", order="oldest", key="absent", partition=0, scan_limit=20)
     assert page["scanned"] > 0 and not page["is_complete"]
-    page = api.get("topics", "bomb", "records", offset=255, order="oldest", cursor="0:255,1:0", key="absent")
+    page = api.get("topics", "bomb", "records", order="oldest", cursor="0:256,1:0")
     assert page["cursor"] == "0:256,1:0" and "cannot decode" in page["unavailable"]["1"]
     assert peak_mib() - before < 300

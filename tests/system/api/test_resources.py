@@ -81,9 +81,8 @@ def test_topics_and_groups_are_paged_sorted_and_filtered(cluster: Cluster, api: 
         reference.fill(cluster, name, [size] * size)
         reference.commit(cluster, name, name, [0] * size)
     squares = [size**2 for size in sizes.values()]
-    for resource, figure in (("topics", "records"), ("groups", "lag")):
-        target = path(resource, search="PAGED-")
-        api.wait_for(target, lambda page, figure=figure: [item[figure] for item in page["items"]] == squares)
+    api.wait_for("/topics?search=PAGED-", lambda page: [topic["records"] for topic in page["items"]] == squares)
+    api.wait_for("/groups?search=PAGED-", lambda page: [group["lag"] for group in page["items"]] == squares)
 
     def names(resource: str, **params) -> list[str]:
         pages = [api.get(resource, search="paged-", offset=offset, limit=2, **params) for offset in (0, 2, 4, 6)]
@@ -143,7 +142,7 @@ def test_settings_agree_with_the_admin_client_and_change_atomically(cluster: Clu
         (entries,) = results(cluster.admin.describe_configs([admin.ConfigResource(kafka_kind, name)]))
         assert settings == {entry.name: entry.value for entry in entries.values()} and settings[key] == value
     assert api.column("name", "configs", "topic", "configured")[0] == "max.message.bytes"
-    assert "5000" not in f"{api.items('configs', 'topic', 'configured', search='retention')}"
+    assert api.column("name", "configs", "topic", "configured", search="MAX.MESSAGE") == ["max.message.bytes"]
     assert any("log.cleaner.threads" in message for message in api.column("message", "timeline", kind="config"))
 
 
@@ -245,7 +244,7 @@ def test_histories_have_the_traffic_and_the_lag(cluster: Cluster, api: Api):
         assert history["time_ms"] == sorted({time_ms // interval_ms * interval_ms for time_ms in history["time_ms"]})
 
 
-BAD_REQUESTS = [
+BAD_REQUESTS: list[tuple[str, str, object, int, str]] = [
     ("GET", "/nothing", None, 404, "no such endpoint"),
     ("PUT", "/topics", None, 405, "method"),
     ("GET", "/topics?limit=0", None, 400, "limit must be between 1 and 1000"),
@@ -267,7 +266,7 @@ BAD_REQUESTS = [
     ("POST", "/topics", b"{", 400, "JSON"),
     ("POST", "/topics", b"[" * 100_000, 422, "invalid type"),
     ("POST", "/topics", {"name": "a/b"}, 400, "a/b"),
-    ("POST", "/topics", {"name": "n" * 40_000}, 400, "249|long"),
+    ("POST", "/topics", {"name": "n" * 40_000}, 400, "exceeds the limit"),
     ("POST", "/topics", {"name": "huge", "partitions": 2**31}, 422, "partitions"),
     ("POST", "/topics", {"name": "huge", "partitions": 2**31 - 1}, 400, "(?i)partitions"),
     ("POST", "/topics", {"name": "wide", "replication_factor": 4}, 400, "(?i)replication factor"),
@@ -278,8 +277,8 @@ BAD_REQUESTS = [
     ("POST", "/topics/valid/records", {"records": [{"key": {"encoding": "base64", "data": "*"}}]}, 400, "base64"),
     ("POST", "/topics/valid/records", {"records": [{"timestamp_ms": 2**63 - 1}]}, 400, "(?i)timestamp"),
     ("POST", "/topics/valid/records", {"records": [{"value": "v" * (2 << 20)}]}, 413, "(?i)large|max.message"),
-    ("POST", "/topics/__consumer_offsets/records", {"records": [{}]}, 400, "(?i)topic"),
-    ("POST", path("groups", "g" * 40_000, "reset"), {"to": "latest", "topic": "valid"}, 400, "(?i)long|length|group"),
+    ("POST", "/topics/__consumer_offsets/records", {"records": [{}]}, 400, "read-only"),
+    ("POST", path("groups", "g" * 40_000, "reset"), {"to": "latest", "topic": "valid"}, 400, "exceeds the limit"),
 ]
 
 

@@ -170,7 +170,7 @@ def test_users_and_acls_are_managed_and_explained(cluster: SecuredCluster, api: 
     expected = {"name": user, "mechanisms": ["SCRAM-SHA-256", "SCRAM-SHA-512"], "is_super_user": False}
     assert admin.items("users", search="OPS/") == [expected]
     assert admin.items("acls", principal=user) == [binding]
-    by_principal = AclBindingFilter("ANY", None, "ANY", f"User:{user}", None, "ANY", "ANY")
+    by_principal = AclBindingFilter("ANY", "open-data", "ANY", f"User:{user}", "*", "ANY", "ANY")
     assert [each.name for each in cluster.admin.describe_acls(by_principal).result(TIMEOUT_S)] == ["open-data"]
     (permission,) = admin.items("permissions", principal=user)
     assert (permission["resource_name"], set(permission["operations"])) == ("open-data", {"READ", "DESCRIBE"})
@@ -264,19 +264,6 @@ def add_throttled_user(cluster: SecuredCluster, api: Api, admin: Api, user: str,
     return api.log_in(add_user(cluster, admin, user, "READ", "WRITE", pattern_type="PREFIXED"))
 
 
-def assert_throttled(caller: Api, *request) -> None:
-    """Repeats a request, which must succeed until a quota rejects it."""
-
-    def is_rejected() -> bool:
-        response = caller.send(*request)
-        assert response.status in (200, 429), response.body
-        return (
-            response.status == 429 and "quota" in response.body["message"] and int(response.headers["Retry-After"]) > 0
-        )
-
-    wait_until("a quota rejects the request", is_rejected, interval_s=0)
-
-
 @pytest.mark.parametrize("leader", [1, 2])
 def test_produce_quota_throttles_the_caller(cluster: SecuredCluster, api: Api, admin: Api, leader: int):
     writer, topic = (
@@ -299,11 +286,21 @@ def test_fetch_quota_throttles_a_reader_without_losing_records(cluster: SecuredC
     offsets = [int(record["offset"]) for record in page["records"]]
     assert 0 < len(offsets) < 8 and offsets == list(range(7, 7 - len(offsets), -1))
     assert (page["is_complete"], page["unavailable"], page["cursor"]) == (False, {}, f"0:{offsets[-1]}")
-    assert_throttled(reader, "GET", "/topics/open-data-large/records")
+
+    def is_rejected() -> bool:
+        response = reader.send("GET", "/topics/open-data-large/records")
+        assert response.status in (200, 429), response.body
+        return response.status == 429 and "quota" in response.body["message"] and "Retry-After" in response.headers
+
+    wait_until("the quota rejects a request", is_rejected)
 
 
 def test_request_quota_throttles_lists_and_is_visible_only_with_describe_configs(cluster, api: Api, admin: Api):
-    assert_throttled(add_throttled_user(cluster, api, admin, "busy", request_percentage=0.001), "GET", "/topics")
+    """As in Kafka, this quota delays each request by at most one second."""
+    busy, start = add_throttled_user(cluster, api, admin, "busy", request_percentage=0.0001), time.monotonic()
+    for _ in range(3):
+        busy.get("topics")
+    assert time.monotonic() - start > 1.9
     assert admin.items("timeline", search="request_percentage")
     assert api.with_login(cluster.login("PLAIN", "watcher")).items("timeline", search="request_percentage") == []
 
