@@ -249,7 +249,7 @@ BAD_REQUESTS: list[tuple[str, str, object, int, str]] = [
     ("PUT", "/topics", None, 405, "method"),
     ("GET", "/topics?limit=0", None, 400, "limit must be between 1 and 1000"),
     ("GET", "/topics?sort=color", None, 400, "expected one of"),
-    ("GET", "/topics?serch=a", None, 400, "unknown field `serch`"),
+    ("GET", "/topics?filter=a", None, 400, "unknown field `filter`"),
     ("GET", "/topics/%FF", None, 400, "UTF-8"),
     ("GET", "/topics/absent/records", None, 404, "absent"),
     ("GET", "/topics/valid/records?partition=1", None, 404, "no partition 1"),
