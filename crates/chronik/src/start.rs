@@ -55,7 +55,10 @@ pub fn run(Run { start: args, supervision }: &Run) -> Result<(), Failure> {
             }
             started = Broker::start(env, log, settings, config.clone()) => started.map_err(to_failure)?,
         };
-        broker.serve_http(chronik_api::routes);
+        broker.serve_http(|gateway| match gateway.config().is_http_api_enabled {
+            true => chronik_api::routes(gateway).fallback_service(chronik_console::routes()),
+            false => chronik_api::routes(gateway),
+        });
         let listeners =
             config.listeners.iter().zip(broker.addresses()).filter(|(listener, _)| !listener.authenticates());
         for (_, address) in listeners.filter(|(_, address)| !address.ip().is_loopback()) {

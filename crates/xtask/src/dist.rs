@@ -52,7 +52,7 @@ struct Release {
 
 /// Builds the release files, and then tests them unless `--no-test` is given.
 pub fn run(options: &Options) -> Result<(), Failed> {
-    for program in ["apt-get", "dpkg-deb", "gzip", "readelf", "strip", "tar"] {
+    for program in ["apt-get", "dpkg-deb", "gzip", "npm", "readelf", "strip", "tar"] {
         crate::setup::require(program)?;
     }
     let release = Release::new()?;

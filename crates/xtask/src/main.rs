@@ -1,6 +1,7 @@
 //! Developer tasks, run as `cargo xtask <command>`. Run it without a command to list them.
 
 mod compat;
+mod console;
 mod dist;
 mod docs;
 mod fuzz;

@@ -20,6 +20,8 @@ const PACKAGES: &[(&str, Option<&str>)] = &[
     ("npm", Some("npm")),
     ("prometheus", None),
     ("burrow", Some("Burrow")),
+    // The browser tests of the console.
+    ("chromium", Some("chromium")),
     // The commands of the guides.
     ("curl", Some("curl")),
     ("jq", Some("jq")),

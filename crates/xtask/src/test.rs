@@ -6,7 +6,7 @@ use clap::builder::PossibleValuesParser;
 
 use crate::run::{self, Failed, cargo, root, target_dir};
 use crate::steps::{self, Step};
-use crate::{dist, python, system, tidy};
+use crate::{console, dist, python, system, tidy};
 
 /// pytest-xdist arguments for tests that mostly wait, so that more of them than there are cores can run at once.
 const IN_PARALLEL: &[&str] = &["--numprocesses=3", "--dist=loadgroup"];
@@ -32,6 +32,7 @@ const EXTRA_STEPS: &[Step] = &[
     // The simulations use the CPU time that the later steps leave while they wait.
     Step::in_background("simulations", &simulations).after("build"),
     Step::new("clients", &|| suite("clients", IN_PARALLEL)).after("build"),
+    Step::new("console", &console::test).after("build"),
     Step::new("examples", &|| suite("examples", &[])).after("build"),
     Step::new("guides", &|| suite("guides", IN_PARALLEL)).after("build"),
     Step::new("security", &|| suite("security", &[])).after("build"),

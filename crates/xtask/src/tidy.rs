@@ -40,8 +40,9 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("views", &["client", "config", "env", "metadata", "protocol"]),
     ("api", &["broker", "client", "config", "env", "metadata", "protocol", "security", "views"]),
+    ("console", &[]),
     ("cli", &["client", "config", "env", "metadata", "protocol", "security", "storage", "views"]),
-    ("chronik", &["allocator", "api", "broker", "cli", "config", "env", "tls"]),
+    ("chronik", &["allocator", "api", "broker", "cli", "config", "console", "env", "tls"]),
 ];
 /// Development crates, which are not part of the released binary.
 const DEVELOPMENT: &[&str] = &["bench", "sim", "xtask"];
