@@ -121,7 +121,7 @@ function options(
     return {
       stroke,
       fill: stroke.replace("rgb(", "rgba(").replace(")", ", 0.09)"),
-      width: 1.75,
+      width: 1.25,
       points: { show: false },
     };
   };

@@ -8,6 +8,8 @@ import { count, duration, words } from "../../lib/format";
 
 /** The lag in seconds up to which the broker's diagnosis says that a group keeps up. */
 const KEEPING_UP_SECONDS = 10;
+/** The smallest lag that fills a bar, so that a few records do not look alarming. */
+const MIN_FULL_BAR = 100;
 
 /** Lists all groups, or those that read `topic`, with the most lag first. */
 export function GroupList({ topic }: { topic?: string }) {
@@ -44,7 +46,7 @@ export function groupColumns(groups: Group[], hasMembers: boolean, hasTopics = f
 
 /** Returns the columns for the lag in records and in time. Their bars are relative to the highest lag of `rows`. */
 export function lagColumns<T extends Pick<Group, "lag" | "lag_seconds">>(rows: T[]): Column<T>[] {
-  const highest = Math.max(0, ...rows.map((row) => row.lag ?? 0));
+  const highest = Math.max(MIN_FULL_BAR, ...rows.map((row) => row.lag ?? 0));
   const isLate = (row: T) => (row.lag_seconds ?? 0) > KEEPING_UP_SECONDS;
   const records = (row: T) => (
     <span class="metered">

@@ -1,0 +1,62 @@
+import { expect } from "@playwright/test";
+import { audit, GROUP, logIn, shows, test } from "./fixtures";
+
+/** Each page, and text that shows that its data has arrived. */
+const PAGES: Record<string, string | RegExp> = {
+  "/": "The cluster is healthy",
+  "/topics": "In sync",
+  "/topics/events": /^Leader$/,
+  "/topics/events/records": "3 records",
+  "/topics/events/records/0/0": "00 ff 68 69",
+  "/topics/events/settings?search=retention": "retention.ms",
+  "/topics/events/changes": "Topic events was created",
+  "/groups": GROUP,
+  [`/groups/${encodeURIComponent(GROUP)}`]: "No consumer is running: 3 unread records",
+  [`/groups/${encodeURIComponent(GROUP)}/settings?search=session`]: "consumer.session.timeout.ms",
+  "/transactions": "No transactions",
+  "/nodes": /^Ready$/,
+  "/nodes/1?search=log.dir": "log.dirs",
+  "/metadata": "Up to date",
+  "/access/users": /No SCRAM users|Super user/,
+  "/access/acls": /does not enforce ACLs|Create ACL/,
+  "/access/permissions": "kafka-cluster",
+  "/topics/missing": /^Not found$/,
+  "/missing": "Page not found",
+};
+
+for (const flags of ["--nodes=1", "--nodes=3", "--nodes=1 --secure", "--nodes=3 --secure"]) {
+  test.describe(flags, () => {
+    test.use({ flags });
+    test("every page shows its data", async ({ page, cluster }) => {
+      if (cluster.password)
+        await page
+          .goto("/")
+          .then(() => logIn(page, "admin", cluster.password))
+          .then(() => shows(page, "Live from"));
+      for (const [path, text] of Object.entries(PAGES)) {
+        await page.goto(path);
+        await shows(page, text);
+        await expect(page.locator(".skeleton, main img, [role=alert]")).toHaveCount(0);
+        // The markup is the same for all clusters, and an audit is slow.
+        if (flags === "--nodes=3 --secure") await audit(page);
+      }
+    });
+  });
+}
+
+test("files have a strict policy, and only assets are cached", async ({ request }) => {
+  const page = await request.get("/any/page", { headers: { Accept: "text/html" } });
+  expect(page.headers()).toMatchObject({ "cache-control": "no-cache", "x-content-type-options": "nosniff" });
+  expect(page.headers()["content-security-policy"]).toMatch(/^default-src 'none'.*frame-ancestors 'none'/);
+  const script = /\/assets\/[^"]+\.js/.exec(await page.text())![0];
+  expect((await request.get(script)).headers()).toMatchObject({
+    "content-encoding": "gzip",
+    "cache-control": expect.stringContaining("immutable"),
+  });
+  expect(
+    (await request.get(script, { headers: { "Accept-Encoding": "gzip;q=0" } })).headers()["content-encoding"],
+  ).toBeUndefined();
+  for (const path of ["/api", "/api/v2", "/assets/old.js"])
+    expect((await request.get(path, { headers: { Accept: "text/html" } })).status()).toBe(404);
+  expect((await request.get("/any/page")).status()).toBe(404);
+});
