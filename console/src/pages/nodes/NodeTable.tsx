@@ -27,7 +27,6 @@ export function NodeTable({ cluster, isDetailed = false }: { cluster: Cluster; i
           cell: (node) => <NodeName node={node} cluster={cluster} hasAddress={isDetailed} />,
         },
         { title: "State", cell: (node) => <NodeState node={node} /> },
-        isDetailed && { title: "Roles", isSecondary: true, cell: roles },
         figure("Leaders", (node) => node.leaders),
         isDetailed && figure("Replicas", (node) => node.replicas),
         isDetailed && figure("In", (node) => node.status?.rates?.bytes_in, byteRate),
@@ -46,7 +45,7 @@ export function NodeName({ node, cluster, hasAddress }: { node: ClusterNode; clu
         <NodeLink id={node.id} />
         {cluster.controller?.node_id === node.id && <Badge tone="accent">Controller</Badge>}
       </span>
-      {hasAddress && <p class="muted small">{[node.address, node.rack].filter(Boolean).join(" · ")}</p>}
+      {hasAddress && <p class="muted small">{[node.address, node.rack, roles(node)].filter(Boolean).join(" · ")}</p>}
     </>
   );
 }

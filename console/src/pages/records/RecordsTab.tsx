@@ -23,9 +23,7 @@ export function RecordsTab({ topic }: { topic: Topic }) {
     openDialog(<CommandDialog topic={topic.name} build={(target) => searchCommands(target, params)} />);
   const actions = (
     <>
-      <Button kind="quiet" icon="terminal" onClick={showCommand}>
-        Copy search
-      </Button>
+      <Button kind="quiet" icon="terminal" label="Copy this search as a command" onClick={showCommand} />
       <Button icon="reset" onClick={repeat}>
         Refresh
       </Button>
