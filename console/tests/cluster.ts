@@ -1,4 +1,4 @@
-import { execFileSync, spawn } from "node:child_process";
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { connect } from "node:net";
@@ -23,12 +23,16 @@ export async function startCluster(flags: string[]) {
   const password = flags.includes("--secure")
     ? /sasl.password=(.*)/.exec(readFileSync(join(dir, "secure/kcat.conf"), "utf8"))![1]!
     : "";
+  const frozen = new Set<number>();
   return {
     url,
     server,
     password,
-    signal: (node: number, signal: NodeJS.Signals) => process.kill(nodes[node - 1]!.pid, signal),
-    cli: (...args: string[]) => execFileSync(BINARY, [...args, `--bootstrap=${server}`]),
+    signal(node: number, signal: NodeJS.Signals) {
+      const { pid } = nodes[node - 1]!;
+      frozen[signal === "SIGSTOP" ? "add" : "delete"](pid);
+      process.kill(pid, signal);
+    },
     /** Calls the API as the administrator. */
     async api(method: string, path: string, body?: unknown) {
       const headers = {
@@ -41,9 +45,11 @@ export async function startCluster(flags: string[]) {
       return text && JSON.parse(text);
     },
     async stop() {
-      child.kill("SIGKILL");
+      // A frozen node would ignore the request to stop. `chronik up` exits after its nodes have.
+      frozen.forEach((pid) => process.kill(pid, "SIGCONT"));
+      child.kill("SIGTERM");
       await exited;
-      rmSync(dir, { recursive: true, force: true, maxRetries: 10 });
+      rmSync(dir, { recursive: true, force: true });
     },
   };
 }
