@@ -8,13 +8,16 @@ import { createInterface } from "node:readline";
 
 export const BINARY = resolve(process.env.CHRONIK_BIN ?? "../target/debug/chronik");
 
+// A broker would read the tests' own variables as unknown settings.
+const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("CHRONIK_")));
+
 export type Cluster = Awaited<ReturnType<typeof startCluster>>;
 
 /** Runs `chronik up` on free ports. */
 export async function startCluster(flags: string[]) {
   const dir = mkdtempSync(join(tmpdir(), "chronik-console-"));
   const args = ["up", "--port=0", "--ready-file=-", "--stop-with-parent", `--data-dir=${dir}`, ...flags];
-  const child = spawn(BINARY, args, { stdio: ["ignore", "pipe", "inherit"] });
+  const child = spawn(BINARY, args, { env, stdio: ["ignore", "pipe", "inherit"] });
   const exited = once(child, "exit");
   const [line] = await Promise.race([once(createInterface(child.stdout), "line"), exited]);
   if (typeof line !== "string") throw new Error(`chronik up exited with status ${line}`);
