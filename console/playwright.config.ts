@@ -1,7 +1,7 @@
 import { execSync } from "node:child_process";
 import { defineConfig } from "@playwright/test";
 
-const executablePath = process.env.CHRONIK_CHROMIUM ?? execSync("command -v chromium", { encoding: "utf8" }).trim();
+const executablePath = process.env.CHROMIUM_BIN ?? execSync("command -v chromium", { encoding: "utf8" }).trim();
 
 export default defineConfig({
   testDir: "tests",

@@ -19,5 +19,5 @@ export default defineConfig({
   // The content security policy forbids data URLs.
   build: { target: "es2022", assetsInlineLimit: 0, modulePreload: false, reportCompressedSize: false },
   // The broker requires the Origin and Host headers to agree, so the proxy changes neither.
-  server: { proxy: { "/api": { target: process.env.CHRONIK_HTTP ?? "http://127.0.0.1:9644", changeOrigin: false } } },
+  server: { proxy: { "/api": { target: process.env.CONSOLE_NODE ?? "http://127.0.0.1:9644", changeOrigin: false } } },
 });

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::{env, fs, io};
 
 /// If this variable is set, a console that cannot be built is an error.
-const REQUIRE_VARIABLE: &str = "CHRONIK_REQUIRE_CONSOLE";
+const REQUIRE_VARIABLE: &str = "REQUIRE_CHRONIK_CONSOLE";
 /// The oldest major version of Node.js that Vite supports.
 const MIN_NODE_VERSION: u32 = 18;
 /// The files and directories in `console/` that the build reads.

@@ -24,7 +24,7 @@ pub fn npm(args: &[&str]) -> Command {
 /// Checks the types and the formatting, and runs the browser tests against the console in the test build of the broker.
 pub fn test() -> Result<(), Failed> {
     setup::require("npm")?;
-    if std::env::var_os("CHRONIK_CHROMIUM").is_none() {
+    if std::env::var_os("CHROMIUM_BIN").is_none() {
         setup::require("chromium")?;
     }
     run(npm(INSTALL).arg("--include=dev"))?;

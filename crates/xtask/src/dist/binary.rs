@@ -118,7 +118,7 @@ fn zigbuild(release: &Release, arch: Arch) -> Result<(), Failed> {
     command.args(["zigbuild", "--locked", "--profile", "dist", "--package", "chronik", "--target", &target]);
     command.arg("--target-dir").arg(target_dir());
     command.current_dir(root()).env("SOURCE_DATE_EPOCH", &release.epoch);
-    command.env("CHRONIK_REQUIRE_CONSOLE", "1");
+    command.env("REQUIRE_CHRONIK_CONSOLE", "1");
     command.env("CARGO_ZIGBUILD_PYTHON_PATH", release.tools.join("python"));
     // By default, both caches are in the user's home directory.
     let cache = target_dir().join("zig-cache");
