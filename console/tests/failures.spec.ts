@@ -5,12 +5,12 @@ test.use({ flags: "--nodes=3" });
 
 test("lost and frozen nodes are shown instead of stale figures", async ({ page, cluster }) => {
   await page.goto("/");
-  await shows(page, "The cluster is healthy");
+  await shows(page, "Partitions in sync");
   cluster.signal(1, "SIGSTOP");
   await shows(page, "It has stopped responding");
-  await expect(page.getByText("The cluster is healthy")).toBeHidden();
+  await expect(page.getByText("Partitions in sync")).toBeHidden();
   cluster.signal(1, "SIGCONT");
-  await shows(page, "The cluster is healthy");
+  await shows(page, "Partitions in sync");
 
   cluster.signal(3, "SIGKILL");
   await shows(page, "Node 3 is unreachable");

@@ -3,7 +3,8 @@ import { audit, GROUP, logIn, shows, test } from "./fixtures";
 
 /** Each page, and text that shows that its data has arrived. */
 const PAGES: Record<string, string | RegExp> = {
-  "/": "The cluster is healthy",
+  // The health also depends on the disk of the machine that runs the tests.
+  "/": /The cluster is healthy|% of its disk free/,
   "/topics": "In sync",
   "/topics/events": /^Leader$/,
   "/topics/events/records": "3 records",
