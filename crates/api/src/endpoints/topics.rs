@@ -152,7 +152,7 @@ impl<'a> TopicFigures<'a> {
         let mut sums = HashMap::with_capacity(reports.iter().map(|report| report.topics.len()).max().unwrap_or(0));
         for share in reports.iter().flat_map(|report| &report.topics) {
             let sum: &mut Figures = sums.entry(share.id).or_insert(Self::EMPTY);
-            sum.bytes = sum.bytes.map(|bytes| bytes.saturating_add(share.bytes));
+            sum.bytes = sum.bytes.zip(share.bytes).map(|(a, b)| a.saturating_add(b));
             sum.records = sum.records.zip(share.records).map(|(a, b)| a.saturating_add(b));
             sum.rates = sum.rates.map(|rates| rates.plus(share.rates));
         }

@@ -25,6 +25,14 @@ pub(super) enum Lookup {
     AnyLog,
 }
 
+impl Lookup {
+    /// Returns the lookup for a pass over all groups that has found `cached` times in the cache. If the cache could not
+    /// keep more times, every pass would open the same logs again. The margin is for the times that this pass adds.
+    pub(super) fn for_all_groups(cached: usize) -> Lookup {
+        if cached < MAX_CACHED_TIMES / 8 * 7 { Lookup::AnyLog } else { Lookup::OpenLogs }
+    }
+}
+
 /// A cache of the times at which the records at committed offsets were appended, in milliseconds since the Unix epoch.
 /// The key is a hash of the position.
 #[derive(Default)]

@@ -350,12 +350,8 @@ impl Partitions {
     /// Returns the size of a partition's log in bytes without opening the log. The first call for a closed log blocks
     /// on the disk.
     pub(crate) fn log_bytes(&self, topic: &Topic, index: PartitionId) -> io::Result<u64> {
-        let key = PartitionKey { topic_id: topic.id, index };
-        if let Some(open) = self.get_if_open(topic.id, index) {
-            return Ok(open.size_bytes());
-        }
-        if let Some(bytes) = self.closed_bytes.lock().get(&key) {
-            return Ok(*bytes);
+        if let Some(bytes) = self.known_log_bytes(topic.id, index) {
+            return Ok(bytes);
         }
         if self.directories.read_topic_id(topic.name(), index)? != Some(topic.id) {
             // The directory does not exist yet, or it belongs to a deleted topic with the same name and is about to be
@@ -364,7 +360,13 @@ impl Partitions {
         }
         let bytes = self.directories.log_bytes(topic.name(), index)?;
         // If the log was closed concurrently, the size that was cached at close is more recent and is kept.
-        Ok(*self.closed_bytes.lock().entry(key).or_insert(bytes))
+        Ok(*self.closed_bytes.lock().entry(PartitionKey { topic_id: topic.id, index }).or_insert(bytes))
+    }
+
+    /// Returns the size of a partition's log in bytes, if that needs no disk access.
+    pub(crate) fn known_log_bytes(&self, topic_id: TopicId, index: PartitionId) -> Option<u64> {
+        let open_bytes = self.get_if_open(topic_id, index).map(|open| open.size_bytes());
+        open_bytes.or_else(|| self.closed_bytes.lock().get(&PartitionKey { topic_id, index }).copied())
     }
 }
 

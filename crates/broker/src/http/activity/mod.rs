@@ -4,11 +4,13 @@
 mod history;
 mod report;
 
+use std::cell::Cell;
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_env::task::{Pool, blocking_on};
-use chronik_metadata::image::Group;
+use chronik_metadata::image::{CommittedOffset, Group};
 use chronik_metadata::{Image, Topic};
 use chronik_protocol::messages::ProduceRequest;
 use chronik_protocol::request::Request;
@@ -28,8 +30,10 @@ use crate::network::Network;
 /// The time in milliseconds that a report on all groups, or a sample, spends reading logs for the lag in seconds. The
 /// times are cached, so the next report continues the work.
 const LOOKUP_BUDGET_MS: u64 = 20;
-/// The same limit for a report on one group.
-const GROUP_LOOKUP_BUDGET_MS: u64 = 500;
+/// The same limit for a report on all topics, which reads the size of each closed log once.
+const SIZE_BUDGET_MS: u64 = 50;
+/// The same limit for a report on one group or topic.
+const DETAIL_BUDGET_MS: u64 = 500;
 
 /// The source of this node's activity reports.
 pub(super) struct Activity {
@@ -96,37 +100,54 @@ impl Activity {
                 report.lag_history = self.history.lock().view(lag::stable_hash(id.as_str()))
             }
             ReportQuery::Topics => {
-                let scan = scan(0);
+                let scan = scan(SIZE_BUDGET_MS);
                 report.topics = image.topics().filter_map(|topic| scan.topic(topic)).collect();
             }
             ReportQuery::Topic(id) => {
                 if let Some(topic) = image.topic_by_id(*id) {
-                    report.topics.extend(scan(0).topic(topic));
-                    report.replicas = scan(0).replicas(topic);
+                    let scan = scan(DETAIL_BUDGET_MS);
+                    report.topics.extend(scan.topic(topic));
+                    report.replicas = scan.replicas(topic);
                 }
             }
             ReportQuery::Groups => {
-                let scan = scan(LOOKUP_BUDGET_MS);
-                for (id, group) in image.groups() {
-                    for (topic, _, amount) in scan.lag(group) {
-                        match report.lag.last_mut() {
-                            Some(Lag(last_id, last_topic, _, sum)) if last_id == id && *last_topic == topic => {
-                                *sum = sum.plus(amount);
-                            }
-                            _ => report.lag.push(Lag(id.to_owned(), topic, None, amount)),
-                        }
-                    }
-                }
+                report.lag = self.lag_of_all_groups(&image);
                 report.rebalancing = self.broker.groups.rebalancing();
             }
             ReportQuery::Group(id) => {
-                let scan = scan(GROUP_LOOKUP_BUDGET_MS);
-                let lag = image.group(id).into_iter().flat_map(|group| scan.lag(group));
+                let scan = scan(DETAIL_BUDGET_MS);
+                let lag = image.group(id).into_iter().flat_map(|group| scan.lag(group.offsets().iter()));
                 report.lag =
                     lag.map(|(topic, index, amount)| Lag(String::new(), topic, Some(index.0), amount)).collect();
             }
         }
         report
+    }
+
+    /// Returns the lag of each group on each topic. If the budget does not cover all append times that are not cached,
+    /// it is spent on the highest lags, which an operator looks at first.
+    fn lag_of_all_groups(&self, image: &Image) -> Vec<Lag> {
+        let (scan, mut lags, mut cached) = (Scan::new(&self.broker, image, Lookup::CacheOnly, 0), Vec::new(), 0);
+        for (id, group) in image.groups() {
+            for (topic, _, amount) in scan.lag(group.offsets().iter()) {
+                cached += usize::from(amount.seconds.is_some());
+                match lags.last_mut() {
+                    Some(Lag(last_id, last_topic, _, sum)) if last_id == id && *last_topic == topic => {
+                        *sum = sum.plus(amount);
+                    }
+                    _ => lags.push(Lag(id.to_owned(), topic, None, amount)),
+                }
+            }
+        }
+        let scan = Scan::new(&self.broker, image, Lookup::for_all_groups(cached), LOOKUP_BUDGET_MS);
+        let mut incomplete: Vec<_> = lags.iter_mut().filter(|Lag(.., sum)| sum.seconds.is_none()).collect();
+        incomplete.sort_by_key(|Lag(.., sum)| Reverse(sum.records));
+        for Lag(id, topic, _, sum) in incomplete.into_iter().take_while(|_| scan.budget_ms.get() > 0) {
+            let offsets = image.group(id).into_iter().flat_map(|group| group.offsets().iter());
+            let amounts = scan.lag(offsets.filter(|committed| committed.topic_id == *topic));
+            *sum = amounts.fold(LagAmount::ZERO, |sum, (_, _, amount)| sum.plus(amount));
+        }
+        lags
     }
 
     fn status(&self, image: &Image) -> NodeStatus {
@@ -196,7 +217,7 @@ impl Activity {
         let image = self.broker.controller.image();
         let scan = Scan::new(&self.broker, &image, Lookup::OpenLogs, LOOKUP_BUDGET_MS);
         let total = |(id, group): (&str, &Group)| {
-            let amount = scan.lag(group).map(|(_, _, amount)| amount).reduce(LagAmount::plus)?;
+            let amount = scan.lag(group.offsets().iter()).map(|(_, _, amount)| amount).reduce(LagAmount::plus)?;
             let position =
                 group.offsets().iter().fold(0, |sum: u32, committed| sum.wrapping_add(committed.offset.0 as u32));
             Some(GroupLag::new(lag::stable_hash(id), amount, Some(position)))
@@ -219,15 +240,25 @@ struct Scan<'a> {
     node_id: BrokerId,
     reports_as_leader: bool,
     lookup: Lookup,
-    /// The monotonic time in milliseconds after which only cached append times are used.
-    lookup_deadline_ms: u64,
+    /// The time in milliseconds that is left for reads from the disk. Afterward, only cached values are used.
+    budget_ms: Cell<u64>,
 }
 
 impl<'a> Scan<'a> {
     fn new(broker: &'a MonitoredBroker, image: &'a Image, lookup: Lookup, budget_ms: u64) -> Self {
         let reports_as_leader = lag::reports_as_leader(broker.state.get().session);
-        let lookup_deadline_ms = broker.env.clock.monotonic_ms() + budget_ms;
-        Scan { broker, image, node_id: broker.settings.node_id(), reports_as_leader, lookup, lookup_deadline_ms }
+        let budget_ms = Cell::new(budget_ms);
+        Scan { broker, image, node_id: broker.settings.node_id(), reports_as_leader, lookup, budget_ms }
+    }
+
+    /// Calls `read` unless the budget is used up. Only the time in `read` counts, because otherwise a long pass over
+    /// cached values would leave no time for the last replicas.
+    fn within_budget<T>(&self, read: impl FnOnce() -> Option<T>) -> Option<T> {
+        let left_ms = Some(self.budget_ms.get()).filter(|left_ms| *left_ms > 0)?;
+        let deadline_ms = self.broker.env.clock.monotonic_ms() + left_ms;
+        let value = read();
+        self.budget_ms.set(deadline_ms.saturating_sub(self.broker.env.clock.monotonic_ms()));
+        value
     }
 
     fn range(&self, topic: &Topic, index: PartitionId) -> Option<(i64, i64)> {
@@ -238,13 +269,15 @@ impl<'a> Scan<'a> {
     fn topic(&self, topic: &Topic) -> Option<TopicActivity> {
         let logs = &self.broker.partitions;
         let rates = logs.metrics().get(topic.id).map(|traffic| traffic.rates.lock().per_second.into());
-        let empty = TopicActivity { id: topic.id, bytes: 0, records: Some(0), rates: Rates::default() };
+        let empty = TopicActivity { id: topic.id, bytes: Some(0), records: Some(0), rates: Rates::default() };
         let mut activity = TopicActivity { rates: rates.unwrap_or_default(), ..empty };
         for (index, _) in topic.indexed_partitions().filter(|(_, state)| state.leader == self.node_id) {
             let range = self.range(topic, index);
             // A log that has never had a record needs no disk access.
             if range.is_none_or(|(_, end)| end > 0) {
-                activity.bytes += logs.log_bytes(topic, index).unwrap_or(0);
+                let read = || self.within_budget(|| logs.log_bytes(topic, index).ok());
+                let bytes = logs.known_log_bytes(topic.id, index).or_else(read);
+                activity.bytes = activity.bytes.zip(bytes).map(|(sum, bytes)| sum + bytes);
             }
             activity.records = activity.records.zip(range).map(|(sum, (start, end))| sum + (end - start).max(0) as u64);
         }
@@ -263,10 +296,12 @@ impl<'a> Scan<'a> {
         local.map(replica).collect()
     }
 
-    /// Returns the group's lag on each partition that this node leads, unless it is 0. The partitions of a topic are
-    /// adjacent.
-    fn lag(&self, group: &'a Group) -> impl Iterator<Item = (TopicId, PartitionId, LagAmount)> {
-        group.offsets().iter().filter_map(|committed| {
+    /// Returns the lag of each of the offsets whose partition this node leads, in the same order, unless it is 0.
+    fn lag(
+        &self,
+        offsets: impl Iterator<Item = &'a CommittedOffset>,
+    ) -> impl Iterator<Item = (TopicId, PartitionId, LagAmount)> {
+        offsets.filter_map(|committed| {
             let (topic, index) = (self.image.topic_by_id(committed.topic_id)?, committed.partition);
             topic.partition(index).filter(|state| state.leader == self.node_id && committed.offset.0 >= 0)?;
             let Some((_, end)) = self.broker.partitions.offset_range(topic, index).filter(|_| self.reports_as_leader)
@@ -274,9 +309,8 @@ impl<'a> Scan<'a> {
                 return Some((topic.id, index, LagAmount::UNKNOWN));
             };
             let records = Some(lag::unread_offsets(committed.offset, end).unsigned_abs()).filter(|count| *count > 0)?;
-            let has_time = self.broker.env.clock.monotonic_ms() < self.lookup_deadline_ms;
-            let lookup = if has_time { self.lookup } else { Lookup::CacheOnly };
-            let seconds = lag::seconds(self.broker, (topic, index), (committed.offset, end), lookup);
+            let find = |lookup| lag::seconds(self.broker, (topic, index), (committed.offset, end), lookup);
+            let seconds = find(Lookup::CacheOnly).or_else(|| self.within_budget(|| find(self.lookup)));
             Some((topic.id, index, LagAmount { records: Some(records), seconds: seconds.map(|s| s as f32) }))
         })
     }

@@ -100,8 +100,8 @@ pub struct TrafficSample {
 pub struct TopicActivity {
     /// The topic ID.
     pub id: TopicId,
-    /// The size in bytes of the partitions that the node leads.
-    pub bytes: u64,
+    /// The size in bytes of the partitions that the node leads, or `None` if the node has not read them all yet.
+    pub bytes: Option<u64>,
     /// The number of offsets in those partitions, or `None` if a high watermark is not current.
     pub records: Option<u64>,
     /// The rates in the latest interval.
