@@ -14,6 +14,8 @@ pub const GRAY_FAILURES: &str = "system/measurements/test_gray_failures.py";
 pub const CORRUPTION: &str = "system/measurements/test_corruption.py";
 /// The pytest file of `cargo xtask tls-cost`.
 pub const TLS_COST: &str = "system/measurements/test_tls_cost.py";
+/// The pytest file of `cargo xtask console-cost`.
+pub const CONSOLE_COST: &str = "system/measurements/test_console_cost.py";
 /// The pytest file of `cargo xtask auth-timing`.
 pub const AUTH_TIMING: &str = "system/measurements/test_auth_timing.py";
 

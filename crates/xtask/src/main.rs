@@ -65,6 +65,8 @@ enum Task {
     Corruption(Arguments),
     /// Compare the CPU time and throughput of large produce and fetch requests with and without TLS
     TlsCost(Arguments),
+    /// Measure the speed and the cost of the HTTP API and the web console with 10,000 topics and 10,000 groups
+    ConsoleCost(Arguments),
     /// Compare how long authentication takes to fail for an unknown user and for a wrong password
     AuthTiming(Arguments),
     /// Run the Kafka clients' own test suites and record the results in docs/compatibility.md
@@ -102,6 +104,7 @@ fn main() -> ExitCode {
         Task::GrayFailures(Arguments { args }) => long_runs::measure(long_runs::GRAY_FAILURES, &args),
         Task::Corruption(Arguments { args }) => long_runs::measure(long_runs::CORRUPTION, &args),
         Task::TlsCost(Arguments { args }) => long_runs::measure(long_runs::TLS_COST, &args),
+        Task::ConsoleCost(Arguments { args }) => long_runs::measure(long_runs::CONSOLE_COST, &args),
         Task::AuthTiming(Arguments { args }) => long_runs::measure(long_runs::AUTH_TIMING, &args),
         Task::Compat(options) => compat::measure(&options),
         Task::Bench(Arguments { args }) => long_runs::bench(&args),

@@ -133,6 +133,19 @@ class Programs:
 
         return self._build(f"{Path(name).name}-jars", [pom], download)
 
+    def console_packages(self) -> Path:
+        """Returns a `node_modules` directory with the web console's development packages, such as Playwright."""
+        require("node")
+        manifests = [TESTS.parent / "console" / name for name in ("package.json", "package-lock.json")]
+
+        def install(out: Path) -> None:
+            require("npm")
+            for manifest in manifests:
+                shutil.copy(manifest, out)
+            build_step(out, "npm", "ci", "--ignore-scripts")
+
+        return self._build("console-packages", manifests, install) / "node_modules"
+
     def go(self) -> list[str]:
         """Returns the `go` command, after installing Go if the machine's is missing or too old."""
 

@@ -1,6 +1,7 @@
-"""Reads a process's resource usage from `/proc`."""
+"""Reads a process's resource usage on Linux."""
 
 import os
+import time
 from pathlib import Path
 
 
@@ -14,5 +15,5 @@ def open_files(pid: int) -> int:
 
 def cpu_seconds(pid: int) -> float:
     """Returns the user and system CPU time of all of a process's threads, in seconds."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    # This is the clock that clock_getcpuclockid(3) returns. `/proc` counts in steps of 10 ms, too coarse for idle nodes.
+    return time.clock_gettime(~pid << 3 | 2)

@@ -1,4 +1,5 @@
-//! Generates the tables and charts of `docs/results.md` from the runs that `cargo xtask bench --out docs/data` stored.
+//! Generates the tables and charts of `docs/results.md` from the runs that `cargo xtask bench --out docs/data` and
+//! `cargo xtask console-cost --record` stored.
 
 use std::collections::BTreeMap;
 
@@ -120,12 +121,14 @@ const SECTIONS: [Section; 4] = [
     },
 ];
 
-/// One JSON line of a benchmark results file. The `data` module of `chronik-bench` defines the format.
+/// One JSON line of a benchmark results file. The `data` module of `chronik-bench` defines the format, except
+/// for `Figure`, which `tests/system/measurements/figures.py` writes.
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 enum Entry {
     Run { date: String, commit: String, command: String, machine: String, rounds: u32 },
     Measurement { row: String, subject: String, metric: String, median: Option<f64> },
+    Figure { label: String, result: String, goal: String },
     Goal { met: bool },
     Failure { message: String },
 }
@@ -137,6 +140,8 @@ struct Run {
     provenance: String,
     /// The median of each measurement, keyed by benchmark name, metric and broker under test.
     medians: BTreeMap<[String; 3], f64>,
+    /// The Markdown table rows of a run that measures only Chronik.
+    figures: String,
     goals: u32,
     missed_goals: u32,
     /// Error messages for the measurements that have no result or completed only some of the benchmark's rounds.
@@ -144,6 +149,11 @@ struct Run {
 }
 
 impl Run {
+    fn load(name: &str) -> Result<Run, Failed> {
+        let path = root().join(format!("docs/data/{name}.jsonl"));
+        Run::parse(&read(&path)?).map_err(|e| Failed(format!("{}: {e}", path.display())))
+    }
+
     fn parse(text: &str) -> Result<Run, serde_json::Error> {
         let mut run = Run::default();
         for entry in serde_json::Deserializer::from_str(text).into_iter() {
@@ -157,6 +167,7 @@ impl Run {
                 Entry::Measurement { row, subject, metric, median } => {
                     run.medians.extend(median.map(|median| ([row, metric, subject], median)));
                 }
+                Entry::Figure { label, result, goal } => run.figures += &format!("| {label} | {result} | {goal} |\n"),
                 Entry::Goal { met } => {
                     run.goals += 1;
                     run.missed_goals += u32::from(!met);
@@ -189,12 +200,17 @@ impl Run {
             }
             text += "\n";
         }
-        text += &format!("{}- Raw data: [{name}.jsonl](data/{name}.jsonl)\n", self.provenance);
+        Ok(text + &self.notes(name))
+    }
+
+    /// Returns the Markdown list that follows a run's table.
+    fn notes(&self, name: &str) -> String {
+        let mut text = format!("{}- Raw data: [{name}.jsonl](data/{name}.jsonl)\n", self.provenance);
         if self.goals > 0 {
             text += &format!("- Goals missed: {} of {}\n", self.missed_goals, self.goals);
         }
         text.extend(self.failures.iter().map(|failure| format!("- Failed measurement: {failure}\n")));
-        Ok(text)
+        text
     }
 }
 
@@ -202,13 +218,15 @@ impl Run {
 pub(super) fn pages() -> Result<Vec<Page>, Failed> {
     let (mut pages, mut blocks) = (Vec::new(), Vec::new());
     for section in &SECTIONS {
-        let path = root().join(format!("docs/data/{}.jsonl", section.name));
-        let run = Run::parse(&read(&path)?).map_err(|e| Failed(format!("{}: {e}", path.display())))?;
+        let run = Run::load(section.name)?;
         let groups = section.chart.iter().map(|line| run.group(*line)).collect::<Result<Vec<_>, _>>()?;
         let chart = bar_chart(section.chart_title, SUBJECT_LABELS, &groups)?;
         pages.push((root().join(format!("docs/charts/{}.svg", section.name)), chart));
         blocks.push((section.name.to_owned(), run.markdown(section)?));
     }
+    let console = Run::load("console")?;
+    let table = format!("| | Result | Goal |\n|---|---|---|\n{}\n{}", console.figures, console.notes("console"));
+    blocks.push(("console".to_owned(), table));
     pages.push(page_with_blocks("docs/results.md", &blocks)?);
     Ok(pages)
 }
