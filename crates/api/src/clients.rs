@@ -3,7 +3,7 @@
 //! A caller keeps a few clients between requests, like any Kafka application. A broker throttles a client by not
 //! reading from its connection, which would have no effect if every request opened a new one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::{Deref, DerefMut};
@@ -11,9 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_broker::Caller;
-use chronik_client::{Client, ClientOptions};
+use chronik_client::{Client, ClientOptions, Producer};
 use chronik_config::HostPort;
 use chronik_env::net::{BoxFuture, ListenOptions, Listener, Net, Stream};
+use chronik_metadata::Topic;
 use chronik_protocol::types::BrokerId;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -26,6 +27,10 @@ use crate::error::{Error, Result};
 pub(crate) const CLIENT_ID: &str = "chronik-http";
 /// The number of requests of one caller that are handled at once. Further requests wait.
 const MAX_REQUESTS: usize = 8;
+/// The number of requests of one caller that can wait. It exceeds the resources that the caller's streams can watch.
+const MAX_WAITING: usize = 256;
+/// The number of producers that a caller keeps between requests.
+const MAX_IDLE_PRODUCERS: usize = 64;
 /// The number of a caller's requests that can use a Kafka client at once.
 const MAX_CLIENTS: usize = 4;
 /// The number of event streams that one caller can have open.
@@ -45,10 +50,14 @@ pub(crate) struct Accounts(Mutex<BTreeMap<(String, IpAddr), Arc<Account>>>);
 
 /// The clients and limits of one caller.
 pub(crate) struct Account {
+    waiting: Semaphore,
     requests: Arc<Semaphore>,
     leases: Arc<Semaphore>,
     streams: Arc<Semaphore>,
     idle_clients: Mutex<Vec<Client>>,
+    /// The producers, least recently used first. A new producer for each request would soon exhaust the producer state
+    /// that brokers keep for the user.
+    idle_producers: Mutex<VecDeque<Producer>>,
     /// The time of the last request, or the end of the throttle time if that is later.
     busy_until: Mutex<Instant>,
 }
@@ -66,10 +75,12 @@ impl Accounts {
             let [requests, leases, streams] =
                 [MAX_REQUESTS, MAX_CLIENTS, MAX_STREAMS].map(|n| Arc::new(Semaphore::new(n)));
             Arc::new(Account {
+                waiting: Semaphore::new(MAX_WAITING),
                 requests,
                 leases,
                 streams,
                 idle_clients: Mutex::default(),
+                idle_producers: Mutex::default(),
                 busy_until: Instant::now().into(),
             })
         };
@@ -87,6 +98,8 @@ impl Accounts {
 impl Account {
     /// Waits until the caller may start another request.
     pub(crate) async fn admit_request(&self) -> Result<OwnedSemaphorePermit> {
+        let full = |_| Error::too_many(format!("you have {MAX_WAITING} requests waiting"), Duration::from_secs(1));
+        let _waiting = self.waiting.try_acquire().map_err(full)?;
         let permit = acquire(&self.requests).await;
         let left = self.busy_until.lock().saturating_duration_since(Instant::now());
         if left > MAX_THROTTLE_WAIT {
@@ -107,6 +120,25 @@ impl Account {
     pub(crate) fn throttle(&self, time: Duration) {
         let mut busy_until = self.busy_until.lock();
         *busy_until = (*busy_until).max(Instant::now() + time);
+    }
+
+    /// Returns an idle producer whose metadata of `topic` is current.
+    pub(crate) fn take_producer(&self, topic: &Topic) -> Option<Producer> {
+        let is_current = |producer: &Producer| {
+            let leaders = producer.topic().partitions.iter().map(|partition| BrokerId(partition.leader));
+            producer.topic().id == topic.id && leaders.eq(topic.partitions().iter().map(|state| state.leader))
+        };
+        let mut idle = self.idle_producers.lock();
+        idle.iter().rposition(is_current).and_then(|index| idle.remove(index))
+    }
+
+    /// Keeps a producer for later requests. None of its batches may have failed, because that leaves a sequence gap.
+    pub(crate) fn keep_producer(&self, producer: Producer) {
+        let mut idle = self.idle_producers.lock();
+        if idle.len() == MAX_IDLE_PRODUCERS {
+            idle.pop_front();
+        }
+        idle.push_back(producer);
     }
 
     pub(crate) async fn lease(self: Arc<Self>, context: &Context) -> ClientLease {

@@ -89,7 +89,7 @@ impl Context {
     /// Asks the unfenced brokers for a report. Fenced brokers lead nothing, and may be slow to fail.
     pub(crate) async fn reports(&self, image: &Image, query: ReportQuery) -> Arc<Reports> {
         let nodes = image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).collect();
-        self.state.reports.get(&self.state.gateway, nodes, query).await
+        self.state.reports.get(&self.state.gateway, image, nodes, query).await
     }
 }
 

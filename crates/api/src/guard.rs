@@ -11,6 +11,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use chronik_broker::{AuthError, Credentials, HttpConnection};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use crate::clients::CLIENT_ID;
@@ -72,7 +73,12 @@ async fn admit(state: Arc<State>, connection: HttpConnection, mut request: Reque
     let segments: Vec<_> = request.uri().path().split('/').skip(1).collect();
     let changes_metadata = is_change && !matches!(segments[..], ["topics", _, "records"] | ["session"]);
     request.extensions_mut().insert(context.clone());
-    let response = run_metered(&context, next.run(request)).await;
+    let (respond, response) = oneshot::channel();
+    // The task runs to its end even if the client disconnects, so that a client cannot avoid its quotas that way.
+    state.gateway.env().tasks.spawn_bulk(Box::pin(async move {
+        drop(respond.send(run_metered(&context, next.run(request)).await));
+    }));
+    let response = response.await.map_err(|_| Error::new(StatusCode::SERVICE_UNAVAILABLE, "this node is stopping"))?;
     if changes_metadata && response.status().is_success() {
         // Another node may have made the change. If the wait fails, the change is still committed.
         let _ = timeout(CATCH_UP_TIMEOUT, state.gateway.metadata().catch_up()).await;
@@ -112,27 +118,32 @@ async fn authenticate(state: &Arc<State>, connection: &HttpConnection, headers: 
     }
 }
 
-/// Runs a handler within the caller's limits, and charges its thread time to the caller's request quota.
+/// Runs a handler with [`metered`], and converts its errors to the API's format.
 pub(crate) async fn run_metered(context: &Context, handler: impl Future<Output = Response>) -> Response {
+    metered(context, async { Ok(with_json_errors(handler.await).await) }).await.into_response()
+}
+
+/// Runs `work` within the caller's limits, and charges its thread time to the caller's request quota.
+pub(crate) async fn metered<T>(context: &Context, work: impl Future<Output = Result<T>>) -> Result<T> {
     let account = context.state.accounts.of(&context.caller);
-    let (mut handler, mut spent) = (pin!(handler), Duration::ZERO);
+    let (mut work, mut spent) = (pin!(work), Duration::ZERO);
     let run = async {
         let _permit = account.admit_request().await?;
-        let metered = poll_fn(|cx| {
+        let timed = poll_fn(|cx| {
             let start = Instant::now();
-            let polled = handler.as_mut().poll(cx);
+            let polled = work.as_mut().poll(cx);
             spent += start.elapsed();
             polled
         });
-        Ok(with_json_errors(metered.await).await)
+        timed.await
     };
-    let response = timeout(REQUEST_TIMEOUT, run).await.unwrap_or_else(|_| {
+    let result = timeout(REQUEST_TIMEOUT, run).await.unwrap_or_else(|_| {
         let seconds = REQUEST_TIMEOUT.as_secs();
         let message = format!("the request did not finish within {seconds} seconds; a change may still take effect");
         Err(Error::new(StatusCode::GATEWAY_TIMEOUT, message))
     });
     account.throttle(context.caller.charge_time(&context.state.gateway.metadata().image(), CLIENT_ID, spent));
-    response.into_response()
+    result
 }
 
 /// Converts an error of the web framework, such as an invalid parameter, from text to the API's error format.

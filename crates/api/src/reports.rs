@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_broker::{Gateway, Report, ReportQuery};
-use chronik_protocol::types::BrokerId;
+use chronik_metadata::Image;
+use chronik_protocol::types::{BrokerId, Offset};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
@@ -25,15 +26,25 @@ pub(crate) struct Reports {
     collected: Instant,
 }
 
-/// The results by query. An entry is empty while its reports are being collected.
+/// The recent results. An entry is empty while its reports are being collected.
 #[derive(Default)]
-pub(crate) struct ReportCache(Mutex<HashMap<(ReportQuery, Vec<BrokerId>), Entry>>);
+pub(crate) struct ReportCache(Mutex<HashMap<Key, Entry>>);
 
+/// A query, the nodes that are asked, and the last change to the partitions.
+type Key = (ReportQuery, Vec<BrokerId>, Offset);
 type Entry = Arc<OnceCell<Arc<Reports>>>;
 
 impl Reports {
     pub(crate) fn of(&self, node: BrokerId) -> Option<&Report> {
         self.by_node.get(&node)?.as_ref().ok()
+    }
+
+    /// Returns whether the node has reported on the partitions that it leads in `image`. During a leader change, the
+    /// node's image can differ, and a sum over the reports would then omit or repeat a partition.
+    pub(crate) fn covers_leader(&self, image: &Image, node: BrokerId) -> bool {
+        self.of(node).is_some_and(|report| {
+            report.partitions_version == image.partitions_version().0 || report.leaders == image.load(node).leaders
+        })
     }
 
     /// Returns the reports that have arrived.
@@ -43,11 +54,17 @@ impl Reports {
 }
 
 impl ReportCache {
-    pub(crate) async fn get(&self, gateway: &Gateway, nodes: Vec<BrokerId>, query: ReportQuery) -> Arc<Reports> {
+    pub(crate) async fn get(
+        &self,
+        gateway: &Gateway,
+        image: &Image,
+        nodes: Vec<BrokerId>,
+        query: ReportQuery,
+    ) -> Arc<Reports> {
         self.release_expired();
         let entry = {
             let mut entries = self.0.lock();
-            let key = (query.clone(), nodes.clone());
+            let key = (query.clone(), nodes.clone(), image.partitions_version().max(image.topics_version()));
             match entries.get(&key) {
                 Some(entry) => entry.clone(),
                 None if entries.len() >= MAX_CACHED => Entry::default(),

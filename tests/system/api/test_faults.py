@@ -53,6 +53,9 @@ def assert_figures_are_unknown(api: Api, victim: Node, group: str) -> None:
     assert timed_get(api, "cluster", "history")["missing_nodes"] == [victim.number]
     page = timed_get(api, "topics", "lost", "records", order="oldest", cursor="0:1")
     assert (page["records"], list(page["unavailable"]), page["cursor"]) == ([], ["0"], "0:1")
+    # The offset for a time is unknown, so the next request must look it up again.
+    page = timed_get(api, "topics", "lost", "records", timestamp_ms=1, cursor="")
+    assert (list(page["unavailable"]), page["cursor"], page["is_complete"]) == (["0"], "", False)
     assert len(timed_get(api, "topics", "kept", "records")["records"]) == 3
 
 

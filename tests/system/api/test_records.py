@@ -12,10 +12,11 @@ import pytest
 from confluent_kafka import TopicPartition
 
 from system.api import reference
-from system.api.client import Api
+from system.api.client import Api, path
 from system.api.reference import Record
 from system.harness.cluster import Cluster, results
 from system.harness.process import TIMEOUT_S
+from system.harness.raw_client import RawClient
 
 PARTITIONS = 3
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -172,6 +173,23 @@ def test_large_records_are_split_into_responses_of_bounded_size(cluster: Cluster
         rest = api.get("topics", "large", "records", order=order, cursor=page["cursor"])
         returned = [int(record["offset"]) for record in page["records"] + rest["records"]]
         assert len(returned) > len(page["records"]) and returned == list(offsets)[: len(returned)]
+
+
+def test_regular_expression_that_needs_too_many_states_is_rejected(cluster: Cluster, api: Api):
+    reference.create_topic(cluster, "varied")
+    reference.fill(cluster, "varied", [1], bytes(random.Random(1).choices(b"ab", k=900_000)))
+    response = api.send("GET", path("topics", "varied", "records", match="regex", value="a[ab]{900}c"))
+    assert response.status == 400 and "too complex" in response.body["message"]
+    assert len(api.get("topics", "varied", "records", match="regex", value=r"a[ab]{5}b+$|a$|b\b")["records"]) == 1
+
+
+def test_requests_of_one_caller_share_a_producer_id(cluster: Cluster, api: Api):
+    for _ in range(2):
+        api.call("POST", "/topics", {"name": "shared", "partitions": 1})
+        assert [api.produce("shared", {"value": "v"})[0]["offset"] for _ in range(3)] == ["0", "1", "2"]
+        # The producer ID is at bytes 43 to 50 of a batch.
+        assert len({RawClient(cluster).fetch_batch("shared", offset)[43:51] for offset in range(3)}) == 1
+        api.call("DELETE", "/topics/shared")
 
 
 def test_bytes_survive_in_both_directions(cluster: Cluster, api: Api):

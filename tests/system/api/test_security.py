@@ -116,7 +116,8 @@ def test_lists_and_streams_contain_only_what_the_acls_allow(cluster: SecuredClus
     assert set(topic["operations"]) == {"READ", "WRITE", "DESCRIBE"}
     assert {replica["bytes"] for replica in alice.items("topics", "open-data", "partitions")[0]["replicas"]} == {None}
     assert (described["topics"], described["controller"], described["rates"]) == (1, None, None)
-    assert [node["status"] for node in described["nodes"] + alice.items("nodes")] == [None] * 6
+    for field in ("status", "is_voter", "is_drained"):
+        assert [node[field] for node in described["nodes"] + alice.items("nodes")] == [None] * 6
     with reference.member(cluster, "open-modern", ["open-data", SECRET], "consumer"):
         assert alice.error("GET", "/groups/open-modern") == TOPIC_DENIED
 

@@ -60,7 +60,8 @@ export function NodeState({ node }: { node: ClusterNode }) {
 }
 
 export const roles = (node: ClusterNode) =>
-  `${node.is_broker ? "Broker" : "Controller only"}, ${node.is_voter ? "voter" : "observer"}`;
+  (node.is_broker ? "Broker" : "Controller only") +
+  (node.is_voter == null ? "" : node.is_voter ? ", voter" : ", observer");
 
 function stateOf({ unreachable_reason, is_fenced, is_drained, replicas, status }: ClusterNode): [string, Tone] {
   if (unreachable_reason != null) return ["Unreachable", "critical"];

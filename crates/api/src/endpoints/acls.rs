@@ -124,7 +124,8 @@ pub(crate) async fn delete_acl(context: Context, Query(acl): Query<Acl>) -> Resu
 /// List what a principal may do
 ///
 /// Evaluates the ACLs, `super.users` and `allow.everyone.if.no.acl.found` for the cluster and for each existing topic,
-/// group and transactional ID that the caller may describe. Asking about another principal needs DESCRIBE on the cluster.
+/// group and transactional ID that the caller may describe. Asking about another principal needs DESCRIBE on the
+/// cluster.
 #[utoipa::path(get, path = "/permissions", tag = "security", params(PermissionParams),
     responses((status = OK, description = "The resources on which the principal has a permission.", body = Page<Permission>)))]
 pub(crate) async fn list_permissions(

@@ -56,12 +56,12 @@ pub(crate) struct Node {
     address: Option<String>,
     rack: Option<String>,
     is_broker: bool,
-    /// Whether the node votes in the metadata quorum.
-    pub(super) is_voter: bool,
+    /// Whether the node votes in the metadata quorum, or null if the caller may not describe the cluster.
+    pub(super) is_voter: Option<bool>,
     /// Whether the controller has excluded the node from leading and from ISRs.
     pub(super) is_fenced: bool,
     /// Whether the node is being emptied or has been emptied. A drain is complete when it has no replicas.
-    is_drained: bool,
+    is_drained: Option<bool>,
     /// The number of partitions that the node leads.
     leaders: usize,
     replicas: usize,
@@ -265,9 +265,9 @@ pub(super) fn address(context: &Context, node: &Broker) -> Option<String> {
 async fn nodes(context: &Context, view: &View) -> (Vec<Node>, Option<Arc<Reports>>) {
     let (image, state) = (&view.image, &context.state);
     let statuses = match view.can_describe_cluster() {
-        true => {
-            Some(state.reports.get(&state.gateway, image.nodes().map(|n| n.id).collect(), ReportQuery::Status).await)
-        }
+        true => Some(
+            state.reports.get(&state.gateway, image, image.nodes().map(|n| n.id).collect(), ReportQuery::Status).await,
+        ),
         false => None,
     };
     let mut loads = BTreeMap::<BrokerId, (usize, usize)>::new();
@@ -278,14 +278,15 @@ async fn nodes(context: &Context, view: &View) -> (Vec<Node>, Option<Arc<Reports
     let node = |node: &Broker| {
         let report = statuses.as_ref().and_then(|statuses| statuses.by_node.get(&node.id));
         let (leaders, replicas) = loads.get(&node.id).copied().unwrap_or_default();
+        let is_own_vote = |member: &QuorumMember| member.node_id() == node.id && member.role == QuorumMember::VOTER;
         Node {
             id: node.id.0,
             address: address(context, node),
             rack: node.rack.clone(),
             is_broker: !node.is_controller_only,
-            is_voter: image.quorum().any(|member| member.node_id() == node.id && member.role == QuorumMember::VOTER),
+            is_voter: statuses.is_some().then(|| image.quorum().any(is_own_vote)),
             is_fenced: node.fenced,
-            is_drained: node.is_drained,
+            is_drained: statuses.is_some().then_some(node.is_drained),
             leaders,
             replicas,
             unreachable_reason: report.and_then(|report| report.as_ref().err()).cloned(),

@@ -77,7 +77,7 @@ impl<'a> GroupLags<'a> {
 
     pub(super) fn of(&self, id: &str, group: &Group) -> LagAmount {
         let partitions = group.offsets().iter().filter_map(|c| self.counted_topic(c.topic_id)?.partition(c.partition));
-        match partitions.into_iter().all(|state| self.reports.of(state.leader).is_some()) {
+        match partitions.into_iter().all(|state| self.reports.covers_leader(&self.view.image, state.leader)) {
             true => self.sums.get(id).copied().unwrap_or(LagAmount::ZERO),
             false => LagAmount::UNKNOWN,
         }

@@ -149,7 +149,7 @@ fn partition_problems(counts: &PartitionCounts) -> impl Iterator<Item = Problem>
 fn node_problems(node: &Node, now_ms: i64) -> Vec<Problem> {
     let id = node.id;
     let Some(status) = &node.status else {
-        let advice = match node.is_voter {
+        let advice = match node.is_voter == Some(true) {
             true => "Check its process and its network. The metadata quorum needs a majority of its voters.",
             false => "Check its process and its network.",
         };

@@ -14,7 +14,10 @@ mod topics;
 mod transactions;
 mod users;
 
-use axum::Json;
+use std::sync::LazyLock;
+
+use axum::http::header;
+use axum::response::IntoResponse;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -49,6 +52,8 @@ pub(crate) fn router() -> OpenApiRouter {
 
 /// Get this document
 #[utoipa::path(get, path = "/openapi.json", tag = "session", responses((status = OK, description = "The OpenAPI document.", body = Object)))]
-async fn get_openapi() -> Json<utoipa::openapi::OpenApi> {
-    Json(crate::openapi())
+async fn get_openapi() -> impl IntoResponse {
+    // The endpoint needs no authentication, so it must be cheap.
+    static DOCUMENT: LazyLock<String> = LazyLock::new(|| crate::openapi().to_json().unwrap_or_default());
+    ([(header::CONTENT_TYPE, "application/json")], DOCUMENT.as_str())
 }

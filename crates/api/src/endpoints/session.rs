@@ -70,8 +70,8 @@ pub(crate) async fn get_session(
 
 /// Log in
 ///
-/// The response sets a session cookie for this node. The session ends after 12 hours, or when its credential is changed,
-/// is deleted or expires. Scripts need no session, because they can send an `Authorization` header with each request.
+/// The response sets a session cookie for this node. The session ends after 12 hours, or when its credential is
+/// changed, is deleted or expires. Scripts need no session, because they can send an `Authorization` header instead.
 #[utoipa::path(post, path = "/session", tag = "session", request_body = LoginRequest,
     responses((status = OK, description = "The new session.", body = SessionInfo)))]
 pub(crate) async fn log_in(

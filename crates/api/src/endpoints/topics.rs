@@ -136,6 +136,7 @@ struct Figures {
 
 /// The reports on topics, as far as the caller may see them.
 struct TopicFigures<'a> {
+    view: &'a View,
     reports: &'a Reports,
     sums: HashMap<TopicId, Figures>,
     can_describe_cluster: bool,
@@ -148,7 +149,7 @@ impl<'a> TopicFigures<'a> {
         rates: Some(Rates { records_in: 0.0, bytes_in: 0.0, bytes_out: 0.0 }),
     };
 
-    fn new(view: &View, reports: &'a Reports) -> Self {
+    fn new(view: &'a View, reports: &'a Reports) -> Self {
         let mut sums = HashMap::with_capacity(reports.iter().map(|report| report.topics.len()).max().unwrap_or(0));
         for share in reports.iter().flat_map(|report| &report.topics) {
             let sum: &mut Figures = sums.entry(share.id).or_insert(Self::EMPTY);
@@ -156,11 +157,11 @@ impl<'a> TopicFigures<'a> {
             sum.records = sum.records.zip(share.records).map(|(a, b)| a.saturating_add(b));
             sum.rates = sum.rates.map(|rates| rates.plus(share.rates));
         }
-        TopicFigures { reports, sums, can_describe_cluster: view.can_describe_cluster() }
+        TopicFigures { view, reports, sums, can_describe_cluster: view.can_describe_cluster() }
     }
 
     fn of(&self, topic: &Topic) -> Figures {
-        if topic.partitions().iter().any(|state| self.reports.of(state.leader).is_none()) {
+        if topic.partitions().iter().any(|state| !self.reports.covers_leader(&self.view.image, state.leader)) {
             return Figures { bytes: None, records: None, rates: None };
         }
         let sum = self.sums.get(&topic.id).copied().unwrap_or(Self::EMPTY);

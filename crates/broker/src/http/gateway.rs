@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_config::{BrokerConfig, Roles};
+use chronik_config::{BrokerConfig, HostPort, Roles};
 use chronik_env::Env;
 use chronik_protocol::peer::PeerRequestType;
 use chronik_protocol::types::BrokerId;
@@ -61,7 +62,6 @@ impl Gateway {
     pub fn refusal(&self, connection: &HttpConnection) -> Option<&'static str> {
         let config = self.config();
         let listener = &config.listeners[connection.origin.listener];
-        let is_remote = !connection.origin.peer.ip().to_canonical().is_loopback();
         if !config.is_http_api_enabled {
             Some("the HTTP API and the console are disabled on this node (http.api.enable=false)")
         } else if config.roles == Roles::ControllerOnly {
@@ -70,10 +70,9 @@ impl Gateway {
             None
         } else if listener.tls.as_ref().is_some_and(|tls| tls.client_auth == chronik_config::ClientAuth::Required) {
             Some("clients of this cluster need certificates; set http.security.listener.name to use the HTTP API")
-        } else if is_remote && listener.address.is_loopback() && !listener.authenticates() {
-            Some("the Kafka listener of this node accepts only local clients, so the HTTP API does too")
         } else {
-            None
+            let [peer, local] = [connection.origin.peer, connection.origin.local].map(|a| a.ip().to_canonical());
+            address_refusal(&listener.address, listener.tls.is_some(), peer, local)
         }
     }
 
@@ -109,5 +108,46 @@ impl Gateway {
             return Err(io::Error::other("the node is starting"));
         }
         Report::decode(&response).ok_or_else(|| io::Error::other("the node sent an invalid report"))
+    }
+}
+
+/// Returns the reason why a client at `peer`, which has reached this node's address `local` without TLS, must not act
+/// as a client of the Kafka listener at `listener`.
+fn address_refusal(listener: &HostPort, has_tls: bool, peer: IpAddr, local: IpAddr) -> Option<&'static str> {
+    let bound_ip = listener.host.parse::<IpAddr>().ok().filter(|ip| !ip.is_unspecified());
+    if peer.is_loopback() {
+        None
+    } else if listener.is_loopback() {
+        Some("the Kafka listener of this node accepts only local clients, so the HTTP API does too")
+    } else if has_tls {
+        Some("this cluster uses TLS, so remote clients need HTTPS; set http.security.listener.name or forward the port")
+    } else if bound_ip.is_some_and(|ip| ip.to_canonical() != local) {
+        Some("the Kafka listener of this node does not listen on this address, so the HTTP API does not serve it")
+    } else {
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn remote_client_is_served_only_if_the_kafka_listener_would_accept_its_connection() {
+        let is_served = |host: &str, has_tls, peer: [u8; 4]| {
+            let listener = HostPort { host: host.to_owned(), port: 9092 };
+            address_refusal(&listener, has_tls, peer.into(), [10, 0, 0, 1].into()).is_none()
+        };
+        let cases = [
+            ("0.0.0.0", false, true),
+            ("10.0.0.1", false, true),
+            ("0.0.0.0", true, false),
+            ("localhost", false, false),
+            ("192.168.0.1", false, false),
+        ];
+        for (host, has_tls, expected) in cases {
+            assert_eq!(is_served(host, has_tls, [10, 0, 0, 2]), expected, "{host}, TLS: {has_tls}");
+            assert!(is_served(host, has_tls, [127, 0, 0, 1]));
+        }
     }
 }

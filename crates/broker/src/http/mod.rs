@@ -181,12 +181,15 @@ async fn extension(
     Extension(connection): Extension<HttpConnection>,
     request: Request,
 ) -> Response {
-    let (respond, response) = oneshot::channel();
-    // The task runs to its end even if the client disconnects, so that a client cannot avoid its quotas that way.
+    let (mut respond, response) = oneshot::channel();
     connection.network.env.tasks.spawn_bulk(Box::pin(async move {
         let Some(routes) = state.extension.get().map(|routes| Router::clone(routes)) else { return };
-        let Ok(response) = TowerToHyperService::new(routes).call(request).await;
-        drop(respond.send(response));
+        tokio::select! {
+            biased;
+            // Otherwise, the requests of clients that have disconnected could accumulate without limit.
+            () = respond.closed() => {}
+            Ok(response) = TowerToHyperService::new(routes).call(request) => drop(respond.send(response)),
+        }
     }));
     response
         .await

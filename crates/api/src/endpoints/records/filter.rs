@@ -1,7 +1,10 @@
 //! Filters on the key, value and headers of records. They run no user code, and take time linear in the record's size.
 
 use chronik_protocol::records::Record;
-use regex::bytes::{Regex, RegexBuilder};
+use regex_automata::Input;
+use regex_automata::hybrid::dfa::{Cache, DFA};
+use regex_automata::nfa::thompson;
+use regex_automata::util::syntax;
 use serde::Deserialize;
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -9,8 +12,10 @@ use utoipa::ToSchema;
 use crate::error::{Error, Result};
 
 const MAX_PATTERN_BYTES: usize = 1_000;
-/// The limit on the size of a compiled pattern, which also limits the work for each byte of a record.
+/// The limit on the size of a compiled pattern, which also limits the work to build one state of its automaton.
 const MAX_COMPILED_BYTES: usize = 256 << 10;
+/// The limit on the states that a pattern builds while it searches.
+const MAX_STATE_BYTES: usize = 512 << 10;
 /// The size of the largest value that is parsed for a JSON path, because a parsed value takes many times its size.
 const MAX_JSON_BYTES: usize = 2 << 20;
 
@@ -70,16 +75,24 @@ pub(super) use record_params;
 
 /// The conditions that a record must all meet.
 pub(super) struct Filter {
-    key: Option<Regex>,
-    value: Option<Regex>,
+    key: Option<Pattern>,
+    value: Option<Pattern>,
     /// The JSON pointer (RFC 6901) of the field to which `value` applies.
     pointer: Option<String>,
-    header: Option<(String, Option<Regex>)>,
+    header: Option<(String, Option<Pattern>)>,
+}
+
+/// A lazy DFA that fails when it needs too many states. The `regex` crate would instead switch to an engine whose time
+/// for one record is the pattern's size times the record's size, which can block a thread for minutes.
+struct Pattern {
+    name: &'static str,
+    automaton: DFA,
+    states: Cache,
 }
 
 impl Filter {
     pub(super) fn new(mode: MatchMode, [key, value, json_path, header]: [Option<&str>; 4]) -> Result<Self> {
-        let compile = |name, text: Option<&str>| text.map(|text| compile(name, text, mode)).transpose();
+        let compile = |name, text: Option<&str>| text.map(|text| Pattern::new(name, text, mode)).transpose();
         let header =
             header.map(|header| header.split_once('=').map_or((header, None), |(name, text)| (name, Some(text))));
         Ok(Filter {
@@ -92,24 +105,57 @@ impl Filter {
         })
     }
 
-    pub(super) fn matches(&self, record: &Record) -> bool {
-        let is_match = |pattern: &Option<Regex>, bytes: Option<&[u8]>| {
-            pattern.as_ref().is_none_or(|pattern| bytes.is_some_and(|bytes| pattern.is_match(bytes)))
-        };
-        let has_header = |(name, pattern): &(String, Option<Regex>)| {
-            record
-                .headers
-                .iter()
-                .any(|header| header.key == name.as_bytes() && is_match(pattern, header.value.as_deref()))
-        };
-        is_match(&self.key, record.key.as_deref())
-            && self.header.as_ref().is_none_or(has_header)
-            && match &self.pointer {
-                None => is_match(&self.value, record.value.as_deref()),
-                Some(pointer) => {
-                    field(record, pointer).is_some_and(|text| is_match(&self.value, Some(text.as_bytes())))
-                }
+    /// Fails if a regular expression turns out to be too complex.
+    pub(super) fn matches(&mut self, record: &Record) -> Result<bool> {
+        if !is_match(&mut self.key, record.key.as_deref())? || !self.matches_header(record)? {
+            return Ok(false);
+        }
+        let Some(pointer) = &self.pointer else { return is_match(&mut self.value, record.value.as_deref()) };
+        field(record, pointer).map_or(Ok(false), |text| is_match(&mut self.value, Some(text.as_bytes())))
+    }
+
+    fn matches_header(&mut self, record: &Record) -> Result<bool> {
+        let Some((name, pattern)) = &mut self.header else { return Ok(true) };
+        for header in record.headers.iter().filter(|header| header.key == name.as_bytes()) {
+            if is_match(pattern, header.value.as_deref())? {
+                return Ok(true);
             }
+        }
+        Ok(false)
+    }
+}
+
+impl Pattern {
+    fn new(name: &'static str, text: &str, mode: MatchMode) -> Result<Self> {
+        if text.len() > MAX_PATTERN_BYTES {
+            return Err(Error::invalid(format!("the {name} filter is longer than {MAX_PATTERN_BYTES} bytes")));
+        }
+        let (pattern, is_unicode) = match mode {
+            MatchMode::Contains => (format!("(?i){}", regex_syntax::escape(text)), true),
+            MatchMode::Exact => (format!(r"\A{}\z", regex_syntax::escape(text)), true),
+            // A DFA supports only ASCII word boundaries.
+            MatchMode::Regex => (text.to_owned(), !text.contains(r"\b") && !text.contains(r"\B")),
+        };
+        let build = || -> std::result::Result<DFA, Box<dyn std::error::Error>> {
+            let parsed = syntax::parse_with(&pattern, &syntax::Config::new().utf8(false).unicode(is_unicode))?;
+            let config = thompson::Config::new().utf8(false).nfa_size_limit(Some(MAX_COMPILED_BYTES));
+            let compiled = thompson::Compiler::new().configure(config).build_from_hir(&parsed)?;
+            let config = DFA::config().cache_capacity(MAX_STATE_BYTES).minimum_cache_clear_count(Some(0));
+            Ok(DFA::builder().configure(config).build_from_nfa(compiled)?)
+        };
+        let unusable = |error| Error::invalid(format!("the {name} filter is not a usable regular expression: {error}"));
+        let automaton = build().map_err(unusable)?;
+        Ok(Pattern { name, states: automaton.create_cache(), automaton })
+    }
+}
+
+/// Returns true if there is no pattern, and otherwise whether the bytes exist and match it.
+fn is_match(pattern: &mut Option<Pattern>, bytes: Option<&[u8]>) -> Result<bool> {
+    let Some(Pattern { name, automaton, states }) = pattern else { return Ok(true) };
+    let Some(bytes) = bytes else { return Ok(false) };
+    match automaton.try_search_fwd(states, &Input::new(bytes).earliest(true)) {
+        Ok(found) => Ok(found.is_some()),
+        Err(_) => Err(Error::invalid(format!("the {name} filter is too complex; use fewer or shorter repetitions"))),
     }
 }
 
@@ -120,19 +166,6 @@ fn field(record: &Record, pointer: &str) -> Option<String> {
         Value::String(text) => text,
         other => other.to_string(),
     })
-}
-
-fn compile(name: &str, text: &str, mode: MatchMode) -> Result<Regex> {
-    if text.len() > MAX_PATTERN_BYTES {
-        return Err(Error::invalid(format!("the {name} filter is longer than {MAX_PATTERN_BYTES} bytes")));
-    }
-    let pattern = match mode {
-        MatchMode::Contains => format!("(?i){}", regex::escape(text)),
-        MatchMode::Exact => format!(r"\A{}\z", regex::escape(text)),
-        MatchMode::Regex => text.to_owned(),
-    };
-    let compiled = RegexBuilder::new(&pattern).size_limit(MAX_COMPILED_BYTES).build();
-    compiled.map_err(|error| Error::invalid(format!("the {name} filter is not a usable regular expression: {error}")))
 }
 
 /// Converts a path of names and indexes, such as `$.items[0].sku` or `items.0.sku`, to a JSON pointer.
@@ -167,7 +200,7 @@ mod tests {
         };
         let matches = |mode, texts: [&str; 4]| {
             let texts = texts.map(|text| Some(text).filter(|text| !text.is_empty()));
-            Filter::new(mode, texts).map(|filter| filter.matches(&record)).ok()
+            Filter::new(mode, texts).and_then(|mut filter| filter.matches(&record)).ok()
         };
         let cases = [
             (Contains, ["order-1.", "", "", "source"], Some(true)),
@@ -178,6 +211,8 @@ mod tests {
             (Exact, ["", "12", "items.0.count", ""], Some(true)),
             (Exact, ["", "", "$.items[1]", ""], Some(false)),
             (Regex, [r"^Order-\d", "", "", "source=^w"], Some(true)),
+            (Regex, [r"\b1\.7\b", r"\p{Lu}", "", ""], Some(false)),
+            (Regex, [r"\b1\.7\b", r"\w+", "", ""], Some(true)),
             (Regex, ["(", "", "", ""], None),
             (Regex, ["(a{1000}){1000}", "", "", ""], None),
             (Contains, ["", "", "$..sku", ""], None),

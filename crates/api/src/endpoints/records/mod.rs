@@ -31,7 +31,7 @@ const MAX_SCAN_LIMIT: usize = 10_000_000;
 /// The maximum number of partitions that one request reads, so that its cursor fits into a URL.
 const MAX_PARTITIONS: usize = 2_000;
 /// The limit on the decoded records of one fetch, and so on the decompressed size of a batch.
-const MAX_DECODED_BYTES: usize = 32 << 20;
+const MAX_DECODED_BYTES: usize = 16 << 20;
 
 /// A record.
 #[derive(Serialize, ToSchema)]
@@ -79,7 +79,7 @@ pub(crate) struct RecordPage {
     records: Vec<Record>,
     /// The number of records that were examined.
     scanned: usize,
-    /// Whether all available partitions were read to their end, or to their start with `order=newest`.
+    /// Whether all partitions were read to their end, or to their start with `order=newest`.
     is_complete: bool,
     /// The `cursor` parameter that continues after these records. With `order=oldest`, it also returns later records.
     cursor: String,
@@ -140,16 +140,15 @@ pub(crate) async fn read_records(
     let (filter, cursor) = (params.filter()?, params.cursor.as_deref().map(scan::parse_cursor).transpose()?);
     let mut client = context.client().await;
     let source = Source::open(&context, &mut client, topic, params.partition, params.isolation()).await?;
-    let start = match (cursor, params.offset, params.timestamp_ms) {
-        (Some(cursor), ..) => Start::Cursor(cursor),
+    let start = match (params.offset, params.timestamp_ms) {
         // The record at the start is included in both directions.
-        (_, Some(Int64(offset)), _) => Start::Offset(offset.saturating_add(is_backward.into())),
-        (.., Some(time_ms)) => {
+        (Some(Int64(offset)), _) => Start::Offset(offset.saturating_add(is_backward.into())),
+        (_, Some(time_ms)) => {
             Start::Time(i64::try_from(time_ms).unwrap_or(i64::MAX).saturating_add(is_backward.into()))
         }
         _ => Start::Offset(if is_backward { i64::MAX } else { 0 }),
     };
-    let ranges = source.ranges(&mut client, start, is_backward).await?;
+    let ranges = source.ranges(&mut client, &cursor.unwrap_or_default(), start, is_backward).await?;
     Scan::new(source, filter, limits, is_backward, ranges).run(&mut client).await.map(Json)
 }
 
@@ -170,8 +169,6 @@ pub(super) fn select_partitions(count: usize, topic: &str, selected: Option<i32>
 enum Start {
     Offset(i64),
     Time(i64),
-    /// The boundary in each partition. A missing partition starts at its first record.
-    Cursor(BTreeMap<i32, i64>),
 }
 
 type PartitionResult<T> = std::result::Result<T, ApiError>;
@@ -218,9 +215,15 @@ impl Source {
         Ok(results.into_iter().map(|(_, index, offset)| (index, offset)).collect())
     }
 
-    /// Returns the offsets to read in each partition. For an unavailable partition, returns the error and the offset at
-    /// which a later request should start, if that is known.
-    async fn ranges(&self, client: &mut Client, start: Start, is_backward: bool) -> Result<Vec<scan::PartitionRange>> {
+    /// Returns the offsets to read in each partition. `start` applies to the partitions that `cursor` omits. For an
+    /// unavailable partition, returns the error and the offset at which a later request should start, if that is known.
+    async fn ranges(
+        &self,
+        client: &mut Client,
+        cursor: &BTreeMap<i32, i64>,
+        start: Start,
+        is_backward: bool,
+    ) -> Result<Vec<scan::PartitionRange>> {
         client.set_request_timeout(LOOKUP_TIMEOUT);
         let firsts = self.offsets(client, self.partitions.clone(), OffsetSpec::Earliest).await?;
         // A leader that did not respond is not asked again. The others get more time, because they may read from disk.
@@ -228,18 +231,20 @@ impl Source {
         let available: Vec<_> = firsts.iter().filter(|(_, first)| first.is_ok()).map(|(index, _)| *index).collect();
         let ends = self.offsets(client, available.iter().copied(), OffsetSpec::Latest).await?;
         let times = match start {
-            Start::Time(time_ms) => self.offsets(client, available.into_iter(), OffsetSpec::At(time_ms)).await?,
-            _ => BTreeMap::new(),
+            Start::Time(time_ms) => {
+                let omitted = available.into_iter().filter(|index| !cursor.contains_key(index));
+                self.offsets(client, omitted, OffsetSpec::At(time_ms)).await?
+            }
+            Start::Offset(_) => BTreeMap::new(),
         };
         let range = |partition: i32| {
             let lookup = |offsets: &BTreeMap<i32, PartitionResult<i64>>| {
                 offsets.get(&partition).cloned().unwrap_or_else(|| Err(ErrorCode::LeaderNotAvailable.into()))
             };
-            let boundary = match &start {
-                Start::Offset(offset) => Ok(*offset),
-                Start::Cursor(offsets) => Ok(offsets.get(&partition).copied().unwrap_or(0)),
+            let boundary = match (cursor.get(&partition), &start) {
+                (Some(offset), _) | (None, Start::Offset(offset)) => Ok(*offset),
                 // No record is at or after the time.
-                Start::Time(_) => lookup(&times).map(|offset| if offset < 0 { i64::MAX } else { offset }),
+                (None, Start::Time(_)) => lookup(&times).map(|offset| if offset < 0 { i64::MAX } else { offset }),
             };
             let within_log = || {
                 let (first, end) = (lookup(&firsts)?, lookup(&ends)?);
@@ -247,9 +252,9 @@ impl Source {
                 Ok(if is_backward { first.min(end)..boundary } else { boundary..end })
             };
             let (offsets, error) = within_log().map_or_else(|error| (None, Some(error)), |range| (Some(range), None));
-            // A later request reads an unavailable partition from the same boundary, or else all of it.
-            let retry_at = boundary.unwrap_or(if is_backward { i64::MAX } else { 0 });
-            scan::PartitionRange { partition, offsets: offsets.unwrap_or(retry_at..retry_at), error }
+            // A later request reads an unavailable partition from the same boundary.
+            let (has_boundary, retry_at) = (boundary.is_ok(), boundary.unwrap_or(0));
+            scan::PartitionRange { partition, offsets: offsets.unwrap_or(retry_at..retry_at), has_boundary, error }
         };
         Ok(self.partitions.clone().map(range).collect())
     }

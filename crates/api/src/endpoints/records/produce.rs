@@ -82,10 +82,14 @@ pub(crate) async fn produce_records(
     Json(NewRecords { records }): Json<NewRecords>,
 ) -> Result<Json<ProducedRecords>> {
     within("the number of records", records.len(), MAX_LIMIT)?;
-    context.view("POST /api/v1/topics/{topic}/records").require(Operation::Write, ResourceType::Topic, &topic)?;
-    let mut client = context.client().await;
+    let view = context.view("POST /api/v1/topics/{topic}/records");
+    view.require(Operation::Write, ResourceType::Topic, &topic)?;
+    let (account, mut client) = (context.state.accounts.of(&context.caller), context.client().await);
     let options = ProducerOptions { auto_create: false, delivery_timeout: KAFKA_REQUEST_TIMEOUT, ..Default::default() };
-    let mut producer = Producer::open(&mut client, &topic, options).await?;
+    let mut producer = match view.image.topic(&topic).and_then(|topic| account.take_producer(topic)) {
+        Some(producer) => producer,
+        None => Producer::open(&mut client, &topic, options).await?,
+    };
     let info = producer.topic();
     let (count, online) = (info.partitions.len(), info.partitions.iter().filter(|p| p.leader >= 0).collect::<Vec<_>>());
     let choice = context.state.gateway.env().random.next_u64() as usize % online.len().max(1);
@@ -108,7 +112,9 @@ pub(crate) async fn produce_records(
     let batches = producer.flush(&mut client).await.into_iter();
     let mut results: BTreeMap<_, _> =
         batches.map(|batch| (batch.partition, batch.result.map_err(Error::from))).collect();
-    if results.values().all(Result::is_err)
+    if results.values().all(Result::is_ok) {
+        account.keep_producer(producer);
+    } else if results.values().all(Result::is_err)
         && let Some((_, Err(error))) = results.pop_first()
     {
         return Err(error);

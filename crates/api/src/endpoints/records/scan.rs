@@ -37,6 +37,8 @@ pub(super) struct ScanLimits {
 pub(super) struct PartitionRange {
     pub(super) partition: i32,
     pub(super) offsets: Range<i64>,
+    /// False if the offset for the start time could not be looked up. The cursor then omits the partition.
+    pub(super) has_boundary: bool,
     pub(super) error: Option<ApiError>,
 }
 
@@ -71,6 +73,10 @@ pub(super) struct Scan {
 impl Lane {
     fn has_unread(&self) -> bool {
         !self.range.offsets.is_empty() && self.range.error.is_none()
+    }
+
+    fn is_read(&self) -> bool {
+        self.range.offsets.is_empty() && self.range.error.is_none()
     }
 }
 
@@ -119,7 +125,7 @@ impl Scan {
         Ok(RecordPage {
             records,
             scanned: self.scanned,
-            is_complete: self.lanes.iter().all(|lane| lane.matches.is_empty() && !lane.has_unread()),
+            is_complete: self.lanes.iter().all(|lane| lane.matches.is_empty() && lane.is_read()),
             cursor: self.cursor(),
             unavailable: failed.map(|(partition, error)| (partition.to_string(), error.to_string())).collect(),
         })
@@ -186,7 +192,7 @@ impl Scan {
                 }
                 self.scanned += 1;
                 reached_ms = if *is_backward { reached_ms.or(Some(record.timestamp)) } else { Some(record.timestamp) };
-                if filter.matches(record) {
+                if filter.matches(record)? {
                     found.push(Record::new(key.1, record), wanted);
                 }
                 tokio::task::coop::consume_budget().await;
@@ -213,7 +219,8 @@ impl Scan {
             (None, true) => lane.range.offsets.end,
             (None, false) => lane.range.offsets.start,
         };
-        chronik_views::join(self.lanes.iter().map(|lane| format!("{}:{}", lane.range.partition, boundary(lane))), ",")
+        let lanes = self.lanes.iter().filter(|lane| lane.range.has_boundary);
+        chronik_views::join(lanes.map(|lane| format!("{}:{}", lane.range.partition, boundary(lane))), ",")
     }
 }
 
@@ -273,5 +280,5 @@ pub(super) fn parse_cursor(cursor: &str) -> Result<BTreeMap<i32, i64>> {
         Some((partition.parse().ok()?, offset.parse().ok().filter(|offset| *offset >= 0)?))
     };
     let invalid = || Error::invalid("cursor must be the cursor of an earlier response, such as 0:17,1:42");
-    cursor.split(',').map(parse).collect::<Option<_>>().ok_or_else(invalid)
+    cursor.split_terminator(',').map(parse).collect::<Option<_>>().ok_or_else(invalid)
 }

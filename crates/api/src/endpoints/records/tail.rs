@@ -11,21 +11,20 @@ use tokio::time::sleep;
 
 use super::filter::{Filter, record_params};
 use super::{Record, Source};
-use crate::clients::new_client;
+use crate::clients::{LOOKUP_TIMEOUT, new_client};
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::guard::metered;
 use crate::stream::{self, EventSender};
 
 /// The pause between fetches. With [`LIMITS`], it bounds the work of one stream.
 const FETCH_INTERVAL: Duration = Duration::from_millis(250);
-const LIMITS: FetchLimits = FetchLimits {
-    max_wait: Duration::from_millis(250),
-    min_bytes: 1,
-    max_bytes: 1 << 20,
-    partition_max_bytes: 256 << 10,
-};
+const LIMITS: FetchLimits =
+    FetchLimits { max_wait: Duration::ZERO, min_bytes: 1, max_bytes: 1 << 20, partition_max_bytes: 256 << 10 };
 /// The maximum number of records in one event. Of more matches, only the newest are sent.
 const MAX_EVENT_RECORDS: usize = 200;
+/// The size at which an event takes no more records. It bounds the memory of a stream whose client does not read.
+const MAX_EVENT_BYTES: usize = 1 << 20;
 /// The number of offsets by which the stream can trail a partition before it skips to the end.
 const MAX_BACKLOG: i64 = 5_000;
 
@@ -54,6 +53,8 @@ pub(crate) async fn tail_records(
 ) -> Result<Response> {
     let (filter, mut client) = (params.filter()?, new_client(&context));
     let source = Source::open(&context, &mut client, topic, params.partition, params.isolation()).await?;
+    // Each fetch counts as one of the caller's concurrent requests, which a frozen leader must not block for long.
+    client.set_request_timeout(LOOKUP_TIMEOUT);
     let mut tail = Tail { fetcher: source.fetcher(LIMITS), context: context.clone(), client, source, filter };
     tail.start_missing_partitions().await?;
     stream::open(&context, |events| async move { tail.run(&events).await })
@@ -69,19 +70,19 @@ struct Tail {
 
 impl Tail {
     async fn run(&mut self, events: &EventSender) -> Error {
-        let mut batch = Batch { unavailable: self.unavailable(), ..Batch::default() };
-        events.send("records", &batch).await;
+        let (context, mut reported) = (self.context.clone(), self.unavailable());
+        events.send("records", &Batch { unavailable: reported.clone(), ..Batch::default() }).await;
         loop {
-            let reported = std::mem::take(&mut batch.unavailable);
-            batch = match self.next_batch().await {
-                Ok(batch) => batch,
-                Err(error) => return error,
-            };
-            if !batch.records.is_empty() || batch.skipped > 0 || batch.unavailable != reported {
-                events.send("records", &batch).await;
+            match metered(&context, self.next_batch()).await {
+                Ok(batch) if !batch.records.is_empty() || batch.skipped > 0 || batch.unavailable != reported => {
+                    events.send("records", &batch).await;
+                    reported = batch.unavailable;
+                }
+                Err(error) if !error.is_too_many_requests() => return error,
+                _ => {}
             }
             let throttle = self.client.take_throttle();
-            self.context.state.accounts.of(&self.context.caller).throttle(throttle);
+            context.state.accounts.of(&context.caller).throttle(throttle);
             sleep(FETCH_INTERVAL.max(throttle)).await;
         }
     }
@@ -117,7 +118,7 @@ impl Tail {
         for fetched in self.fetcher.poll(&mut self.client).await? {
             let key = (fetched.topic, fetched.partition);
             for record in fetched.result? {
-                if self.filter.matches(&record) {
+                if self.filter.matches(&record)? {
                     matches.push((key.1, record));
                 }
                 tokio::task::coop::consume_budget().await;
@@ -132,9 +133,17 @@ impl Tail {
             self.client.topic(&self.source.topic).await?;
         }
         matches.sort_by_key(|(_, record)| record.timestamp);
-        let excess = matches.len().saturating_sub(MAX_EVENT_RECORDS);
-        batch.skipped += excess as u64;
-        batch.records = matches[excess..].iter().map(|(partition, record)| Record::new(*partition, record)).collect();
+        let mut bytes = 0;
+        for (partition, record) in matches.iter().rev().take(MAX_EVENT_RECORDS) {
+            if bytes >= MAX_EVENT_BYTES {
+                break;
+            }
+            let record = Record::new(*partition, record);
+            bytes += record.bytes();
+            batch.records.push(record);
+        }
+        batch.records.reverse();
+        batch.skipped += (matches.len() - batch.records.len()) as u64;
         batch.unavailable = self.unavailable();
         Ok(batch)
     }

@@ -91,7 +91,9 @@ impl Activity {
     }
 
     fn build(&self, query: &ReportQuery) -> Report {
-        let (image, mut report) = (self.broker.controller.image(), Report::default());
+        let image = self.broker.controller.image();
+        let leaders = image.load(self.broker.settings.node_id()).leaders;
+        let mut report = Report { partitions_version: image.partitions_version().0, leaders, ..Report::default() };
         let scan = |budget_ms| Scan::new(&self.broker, &image, Lookup::AnyLog, budget_ms);
         match query {
             ReportQuery::Status => report.status = Some(self.status(&image)),

@@ -31,6 +31,10 @@ pub enum ReportQuery {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
+    /// The `partitions_version` of the metadata image from which the report was built.
+    pub partitions_version: i64,
+    /// The number of partitions that the node leads in that image.
+    pub leaders: u64,
     /// The state of the node.
     pub status: Option<NodeStatus>,
     /// The node's traffic in the last hour, oldest first.
@@ -231,7 +235,8 @@ mod tests {
         assert_eq!(ReportQuery::decode(b"\x81\xa5Group\xa1g"), Some(ReportQuery::Group("g".to_owned())));
         let lag = Lag("g".to_owned(), TopicId::from_u128(1), Some(2), LagAmount { records: Some(3), seconds: None });
         let report = Report { lag: vec![lag], ..Report::default() };
-        let expected = b"\x87\xa6status\xc0\xa7traffic\x90\xa6topics\x90\xa8replicas\x90\
+        let expected = b"\x89\xb2partitions_version\x00\xa7leaders\x00\
+            \xa6status\xc0\xa7traffic\x90\xa6topics\x90\xa8replicas\x90\
             \xa3lag\x91\x94\xa1g\xc4\x10\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\x02\x92\x03\xc0\
             \xabrebalancing\x90\xablag_history\x90";
         assert_eq!(&report.encode()[..], expected);
