@@ -44,8 +44,10 @@ fn build(project: &Path, out: &Path) -> io::Result<Vec<String>> {
     let (wanted, installed) =
         (fs::read(work.join("package-lock.json"))?, work.join("node_modules/installed-lock.json"));
     if fs::read(&installed).ok().as_ref() != Some(&wanted) {
-        let flags = ["--omit=dev", "--ignore-scripts", "--prefer-offline", "--fetch-retries=1", "--loglevel=error"];
-        run(Command::new("npm").arg("ci").args(flags).current_dir(&work))?;
+        let flags = ["--omit=dev", "--ignore-scripts", "--prefer-offline", "--loglevel=error"];
+        // By default, npm waits for 15 minutes if a firewall drops its packets.
+        let limits = ["--fetch-retries=1", "--fetch-timeout=30000"];
+        run(Command::new("npm").arg("ci").args(flags).args(limits).current_dir(&work))?;
         fs::write(&installed, wanted)?;
     }
     let dist = out.join("dist");

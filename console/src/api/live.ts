@@ -19,10 +19,13 @@ type Connection = { state: "connecting" | "live" } | { state: "lost"; error: Api
 export const connection = new Store<Connection>({ state: "connecting" });
 
 const watched = new Map<string, { latest: Live<unknown>; listeners: Set<() => void> }>();
+/** The paths whose response is from before the stream was interrupted. */
+const outdated = new Set<string>();
 let current: { query: string; close: () => void } | undefined;
 let syncTimer: number | undefined;
 
 isTabVisible.subscribe(() => {
+  markOutdated();
   if (connection.value.state === "live") connection.set({ state: "connecting" });
   sync();
 });
@@ -72,8 +75,10 @@ function sync() {
 
 function onEvent(name: string, data: unknown) {
   if (name !== "update") return;
-  if (connection.value.state !== "live") connection.set({ state: "live" });
   const { path, status, body } = data as { path: string; status: number; body: { message: string } };
+  outdated.delete(path);
+  const state = [...outdated].some((path) => watched.get(path)?.latest.data) ? "connecting" : "live";
+  if (connection.value.state !== state) connection.set({ state });
   const entry = watched.get(path);
   if (!entry) return;
   entry.latest = status === 200 ? { data: body } : { error: new ApiError(status, body.message) };
@@ -81,7 +86,13 @@ function onEvent(name: string, data: unknown) {
   if (status === 403) syncSoon();
 }
 
+function markOutdated() {
+  outdated.clear();
+  for (const path of watched.keys()) outdated.add(path);
+}
+
 function onFailure(error: ApiError): boolean {
+  markOutdated();
   // The login page follows a 401.
   connection.set(error.status === 401 ? { state: "connecting" } : { state: "lost", error });
   return true;

@@ -1,6 +1,7 @@
-// `npm run types` generates schema.d.ts from docs/reference/openapi.json.
+// `npm run types` generates schema.d.ts from docs/reference/openapi.json. It is outside `src`, because Cargo
+// rebuilds the broker after a change there.
 
-import type { components } from "./schema";
+import type { components } from "../../schema";
 
 export type Schemas = components["schemas"];
 export type Cluster = Schemas["Cluster"];

@@ -22,7 +22,8 @@ interface Props {
   timesMs: number[];
   /** The interval between samples. A longer one is drawn as a gap. */
   stepMs: number;
-  series: { label: string; values: Values }[];
+  /** `current` is shown instead of the newest sample, if a more recent value is available. */
+  series: { label: string; values: Values; current?: number | null }[];
   format: (value: number) => string;
   /** The allowed distances between the labels of the vertical axis, if they are not decimal. */
   increments?: number[];
@@ -80,10 +81,13 @@ export function Chart(props: Props) {
           </span>
         </div>
         <div class="legend">
-          {series.map(({ label }, index) => (
+          {series.map(({ label, current }, index) => (
             <span key={label} class={`series-${index + 1}`}>
               <b>
-                <Figure value={shown(columns[index])} as={format} />
+                <Figure
+                  value={hovered === null && current !== undefined ? current : shown(columns[index])}
+                  as={format}
+                />
               </b>
               {label}
             </span>

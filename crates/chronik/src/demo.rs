@@ -13,6 +13,8 @@ use crate::secure::files;
 
 /// The file that marks a cluster as a demo. It contains a JSON object with the ID of each topic that the demo created.
 const MARKER_FILE: &str = "demo.json";
+/// The contents of the marker before the demo has created its topics.
+const NO_TOPICS: &str = "{}\n";
 
 /// The marker file of a demo cluster, and its contents.
 pub struct DemoMarker {
@@ -26,7 +28,7 @@ impl DemoMarker {
     pub fn open(dir: &Path, has_nodes: bool) -> Result<DemoMarker, Failure> {
         let path = dir.join(MARKER_FILE);
         if !has_nodes {
-            files::replace(&path, "{}\n")?;
+            files::replace(&path, NO_TOPICS)?;
         } else if !path.exists() {
             return Err(Failure::Config(format!(
                 "cannot use --demo: the cluster in {} was created without it; use --ephemeral or a different \
@@ -38,6 +40,15 @@ impl DemoMarker {
             Failure::Config(format!("{} is corrupt: {e}; use a different --data-dir for the demo", path.display()))
         })?;
         Ok(DemoMarker { path, topic_ids })
+    }
+
+    /// Removes the marker of a demo that failed to start, so that the cluster in `dir` becomes an ordinary one.
+    pub fn remove_if_unused(dir: &Path) -> Result<(), Failure> {
+        let path = dir.join(MARKER_FILE);
+        if !std::fs::read_to_string(&path).is_ok_and(|text| text == NO_TOPICS) {
+            return Ok(());
+        }
+        std::fs::remove_file(&path).map_err(|e| Failure::Storage(format!("cannot remove {}: {e}", path.display())))
     }
 }
 

@@ -114,7 +114,10 @@ pub fn run(args: &Up) -> Result<(), Failure> {
     let dir = std::path::absolute(&dir).unwrap_or(dir);
     fs::create_dir_all(&dir).map_err(|e| Failure::Config(format!("{}: {e}", dir.display())))?;
     let _lock = lock(&dir)?;
-    let demo = args.demo.then(|| DemoMarker::open(&dir, existing_nodes(&dir).is_some())).transpose()?;
+    let demo = match args.demo {
+        true => Some(DemoMarker::open(&dir, existing_nodes(&dir).is_some())?),
+        false => DemoMarker::remove_if_unused(&dir).map(|()| None)?,
+    };
     let is_secure = args.secure || dir.join(SECURE_SUBDIR).exists();
     let mut ports = Ports::default();
     let addresses = choose_addresses(args, node_count(args, &dir)?, is_secure, &mut ports)?;

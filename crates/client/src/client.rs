@@ -176,7 +176,9 @@ impl Client {
     /// and a bootstrap server works.
     fn explain_advertised(&self, id: i32, error: ClientError) -> ClientError {
         match (error, self.bootstrap_connection.as_ref().map(BrokerConnection::address)) {
-            (ClientError::Unreachable { address, reason }, Some(working)) if !self.bootstrap.contains(&address) => {
+            (ClientError::Unreachable { address, reason }, Some(working))
+                if self.router.is_none() && !self.bootstrap.contains(&address) =>
+            {
                 let reason = format!(
                     "{reason}; broker {id} advertises this address, and {working} is reachable, so correct \
                      advertised.listeners if the broker is running"

@@ -142,7 +142,10 @@ def test_cluster_at_feature_level_4_serves_only_local_figures(start_cluster):
     api.produce("local", {"value": "v"})
     api.wait_for("/topics/local", lambda topic: topic["records"] == 1)
     assert api.get("topics", "remote")["records"] is None
-    assert "feature level 5" in api.get("topics", "remote", "records")["unavailable"]["0"]
+    reason = api.get("topics", "remote", "records")["unavailable"]["0"]
+    assert "feature level 5" in reason and "advertised.listeners" not in reason
+    problems = "; ".join(each["summary"] for each in api.get("cluster")["health"]["problems"])
+    assert "below feature level 5" in problems and "unreachable" not in problems
     reasons = api.column("unreachable_reason", "nodes")
     assert reasons[1] is None and all("feature level 5" in reasons[index] for index in (0, 2))
     assert not [line for node in cluster for line in node.log_lines("inter-node request")]

@@ -1,6 +1,6 @@
 import { request } from "../../api/http";
 import { useLive } from "../../api/live";
-import type { GroupDetails, Schemas } from "../../api/types";
+import type { Group, GroupDetails, Schemas } from "../../api/types";
 import type { Tone } from "../../components/Badge";
 import { Button } from "../../components/Button";
 import { Chart, RangePicker } from "../../components/Chart";
@@ -88,7 +88,7 @@ function Overview({ group: { summary, diagnosis, members } }: { group: GroupDeta
   const { id, lag, lag_seconds } = summary;
   const [status, tone] = DIAGNOSES[diagnosis.status];
   const amount = lag
-    ? `: ${plural(lag, "unread record")}${lag_seconds ? `, the oldest from ${duration(lag_seconds)} ago` : ""}`
+    ? `: ${plural(lag, "unread record")}${lag_seconds ? `, the oldest appended ${duration(lag_seconds)} ago` : ""}`
     : "";
   const rebalances = useList<TimelineEvent>("/timeline", {
     params: { group: id, kind: "rebalance" },
@@ -100,7 +100,7 @@ function Overview({ group: { summary, diagnosis, members } }: { group: GroupDeta
       <Notice tone={tone} title={status + amount}>
         {diagnosis.explanation}
       </Notice>
-      <LagHistory id={id} />
+      <LagHistory group={summary} />
       <Offsets id={id} />
       <Members members={members} />
       <Timeline list={rebalances} title="Rebalances" hasOneSubject />
@@ -108,23 +108,32 @@ function Overview({ group: { summary, diagnosis, members } }: { group: GroupDeta
   );
 }
 
-function LagHistory({ id }: { id: string }) {
-  const live = useLive<Schemas["GroupHistory"]>(path`/groups/${id}/history`);
+function LagHistory({ group }: { group: Group }) {
+  const live = useLive<Schemas["GroupHistory"]>(path`/groups/${group.id}/history`);
   const records = (value: number) => (value < 100_000 && Number.isInteger(value) ? count(value) : compact(value));
   return (
-    <Card title="Lag over time" actions={<RangePicker />}>
+    <Card
+      title="Lag over time"
+      description="Time counts from when the broker appended the oldest unread record, not from its timestamp."
+      actions={<RangePicker />}
+    >
       <Loaded live={live}>
         {({ time_ms, lag, lag_seconds }) => {
           const axis = { timesMs: time_ms, stepMs: HISTORY_STEP_MS };
           return (
             <div class="charts">
-              <Chart {...axis} title="Lag in records" format={records} series={[{ label: "unread", values: lag }]} />
+              <Chart
+                {...axis}
+                title="Lag in records"
+                format={records}
+                series={[{ label: "unread", values: lag, current: group.lag }]}
+              />
               <Chart
                 {...axis}
                 title="Lag in time"
                 format={duration}
                 increments={SECOND_INCREMENTS}
-                series={[{ label: "behind", values: lag_seconds }]}
+                series={[{ label: "behind", values: lag_seconds, current: group.lag_seconds }]}
               />
             </div>
           );

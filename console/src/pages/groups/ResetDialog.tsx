@@ -37,7 +37,10 @@ export function ResetDialog({ id }: { id: string }) {
   const reset = to && { to, topic: topic || null, partition: topic && partition ? Number(partition) : null };
   const summary = useLive<GroupDetails>(path`/groups/${id}`).data?.summary;
   const endpoint = path`/groups/${id}/reset`;
-  const preview = useRequest<Result>("POST", reset ? endpoint : null, { ...reset, dry_run: true }, summary?.state);
+  // A failed attempt may have moved some partitions, so it needs a new preview.
+  const [attempts, setAttempts] = useState(0);
+  const version = [summary?.state, attempts];
+  const preview = useRequest<Result>("POST", reset ? endpoint : null, { ...reset, dry_run: true }, version);
   const changes = preview.data?.partitions ?? [];
   const [topics, setTopics] = useState<string[]>([]);
   if (!topic && topics.length === 0 && changes.length > 0)
@@ -46,11 +49,11 @@ export function ResetDialog({ id }: { id: string }) {
   const isActive = preview.data?.active_state != null;
   const canSubmit = !preview.isPending && !isActive && changes.length > 0 && changes.every((change) => !change.error);
   const submit = async () => {
-    const { partitions } = await request<Result>("POST", endpoint, reset);
+    const { partitions } = await request<Result>("POST", endpoint, reset).finally(() => setAttempts(attempts + 1));
     const failed = partitions.filter((change) => change.error);
     if (failed[0])
       throw new Error(`${failed.length} of ${partitions.length} partitions were not reset: ${failed[0].error}`);
-    return `Reset the offsets of ${plural(partitions.length, "partition")}.`;
+    return `Reset ${plural(partitions.length, "partition")}: ${outcome(partitions, reset?.to)}`;
   };
   const choose = (position: string) => {
     setPosition(position);
@@ -126,14 +129,20 @@ function effect(change: Change) {
   return records === 0 ? "No change" : `${records < 0 ? "Rereads" : "Skips"} ${count(Math.abs(records))}`;
 }
 
-function Preview({ changes, to, isPending }: { changes: Change[]; to: Schemas["Target"]; isPending?: boolean }) {
+function outcome(changes: Change[], to?: Schemas["Target"]): string {
   const sum = (sign: number) =>
     changes.reduce((total, change) => total + Math.max(sign * (distance(change) ?? 0), 0), 0);
+  const time =
+    typeof to === "object" && "timestamp_ms" in to ? `, to continue from ${dateTimeSeconds(to.timestamp_ms)}` : "";
+  return `the group will reread ${plural(sum(-1), "record")} and skip ${count(sum(1))}${time}.`;
+}
+
+function Preview({ changes, to, isPending }: { changes: Change[]; to: Schemas["Target"]; isPending?: boolean }) {
   return (
     <div class="stack" aria-busy={isPending}>
       <p role="status">
-        <b>Preview:</b> the group will reread {plural(sum(-1), "record")} and skip {count(sum(1))}
-        {typeof to === "object" && "timestamp_ms" in to && `, to continue from ${dateTimeSeconds(to.timestamp_ms)}`}.
+        <b>Preview:</b> {outcome(changes, to)}
+        {to === "latest" && " It will also skip the records that arrive before you confirm."}
         {changes.length > MAX_PREVIEW_ROWS &&
           ` The table shows ${MAX_PREVIEW_ROWS} of ${count(changes.length)} partitions.`}
       </p>

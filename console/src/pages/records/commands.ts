@@ -14,8 +14,9 @@ export interface Target {
 
 export type Command = [title: string, text: string];
 
+/** Quotes a word for POSIX shells and for fish, in which a backslash is special even between single quotes. */
 const quote = (word: string) =>
-  /^[\w@%+:,./-][\w@%+=:,./-]*$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`;
+  /^[\w@%+:,./-][\w@%+=:,./-]*$/.test(word) ? word : `'${word.replace(/['\\]/g, "'\\$&'")}'`;
 const shell = (...words: string[]) => words.map(quote).join(" ");
 
 export function searchCommands(target: Target, params: Params): Command[] {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use chronik_metadata::feature_level::Feature;
 use chronik_metadata::{Partition, Topic};
 use chronik_views::repair_steps::repair_steps;
 use serde::Serialize;
@@ -105,7 +106,17 @@ pub(super) async fn assess(context: &Context, view: &View, nodes: &[Node], parti
         ));
     }
     problems.extend(partition_problems(partitions));
-    problems.extend(nodes.iter().flat_map(|node| node_problems(node, context.now_ms())));
+    // Below the feature level, a node that has not reported may well be healthy.
+    let is_unknown = |node: &&Node| !view.image.supports(Feature::HttpApi) && node.status.is_none() && !node.is_fenced;
+    if nodes.iter().filter(is_unknown).any(|node| node.unreachable_reason.is_some()) {
+        problems.push(warning(
+            format!("The cluster is below feature level {}", Feature::HttpApi.level()),
+            "The console cannot ask the other nodes for their state, figures or records until the upgrade is finished. \
+             Kafka clients are not affected.",
+        ));
+    }
+    let known = nodes.iter().filter(|node| !is_unknown(node));
+    problems.extend(known.flat_map(|node| node_problems(node, context.now_ms())));
     problems.extend(divergence(nodes));
     problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
     let mut steps = Vec::new();

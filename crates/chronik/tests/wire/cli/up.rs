@@ -113,6 +113,9 @@ fn brokers(address: &str) -> Vec<i64> {
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc to find the owners of ports and locks")]
 fn local_cluster_can_be_stopped_and_grown() {
     let cli = Cli::without_broker();
+    // The marker of a demo that failed to start must not make this cluster a demo.
+    std::fs::create_dir_all(cli.temp_dir.join("cluster")).expect("directory should be writable");
+    std::fs::write(cli.temp_dir.join("cluster/demo.json"), "{}\n").expect("file should be writable");
     // Occupying the first port forces node 1 to choose another one.
     let (port, _guard) = free_ports();
     let blocker = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).expect("a port should be free");
