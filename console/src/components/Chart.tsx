@@ -11,6 +11,7 @@ import { Figure } from "./Figure";
 const HEIGHT = 150;
 /** A young history is stretched over the chart's width, but not to less than this period. */
 const MIN_PERIOD_MS = 60_000;
+const TIME_INCREMENTS_MS = [10, 15, 30, 60, 120, 300, 600, 900, 1200, 1800].map((seconds) => seconds * 1000);
 const RANGES = [
   ["5", "5 min"],
   ["15", "15 min"],
@@ -71,13 +72,14 @@ export function Chart(props: Props) {
   // The newest sample has no value until every node has taken it.
   const shown = (values: Values = []) => (hovered === null ? (values.at(-1) ?? values.at(-2)) : values[hovered]);
   const hasLine = columns.some((values) => values.filter((value) => value !== null).length > 1);
+  const placeholder = times.length > 2 ? "No values are known for this period" : "No samples in this period yet";
   return (
     <figure class="chart">
       <figcaption>
         <div class="chart-title">
           <h3>{title}</h3>
           <span class="muted small">
-            {hoveredMs ? clockTime(hoveredMs) : peak > scaled && `Clipped at the start: ${format(peak)}`}
+            {hoveredMs ? clockTime(hoveredMs) : peak > scaled && `Initial peak: ${format(peak)}`}
           </span>
         </div>
         <div class="legend">
@@ -96,7 +98,7 @@ export function Chart(props: Props) {
       </figcaption>
       <div class="plot" role="img" aria-label={`${title} over time. The highest value is ${format(peak)}.`}>
         <div ref={element} class={hasLine ? "" : "invisible"} />
-        {!hasLine && <span class="muted">No samples in this period yet</span>}
+        {!hasLine && <span class="muted">{placeholder}</span>}
       </div>
     </figure>
   );
@@ -141,7 +143,7 @@ function options(
       y: { range: () => [0, (top.current || 1) * 1.15] },
     },
     axes: [
-      { ...axis, grid: { show: false }, size: 24, space: 80, values: timeLabels },
+      { ...axis, grid: { show: false }, size: 24, space: 64, incrs: TIME_INCREMENTS_MS, values: timeLabels },
       {
         ...axis,
         ...(increments && { incrs: increments }),

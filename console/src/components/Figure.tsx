@@ -46,6 +46,14 @@ export const TopicLink = ({ name }: { name: string }) => <a href={path`/topics/$
 export const GroupLink = ({ id }: { id: string }) => <a href={path`/groups/${id}`}>{id}</a>;
 export const NodeLink = ({ id }: { id: number }) => <a href={path`/nodes/${id}`}>Node {id}</a>;
 
+export function PartitionName({ topic, partition }: { topic: string; partition: number }) {
+  return (
+    <>
+      <TopicLink name={topic} /> <span class="muted">{partition}</span>
+    </>
+  );
+}
+
 /** Partitions by topic, such as a member's assignment. */
 export function PartitionList({ byTopic }: { byTopic: Record<string, number[]> }) {
   const topics = Object.entries(byTopic);

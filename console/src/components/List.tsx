@@ -1,6 +1,7 @@
 // A list that the broker pages, sorts and searches. The URL holds its state.
 
 import type { ComponentChildren } from "preact";
+import { useEffect } from "preact/hooks";
 import { useLive, type Live } from "../api/live";
 import type { Page } from "../api/types";
 import { count } from "../lib/format";
@@ -48,6 +49,11 @@ export function useList<T>(
   };
   const position = { offset: (page - 1) * pageSize, limit: pageSize, sort: sorting?.sort, order: sorting?.order };
   const live = useLive<Page<T>>(withQuery(endpoint, { ...params, search, ...position }));
+  // A list can shrink while a later page is open, and a shared link can be older than the list.
+  const lastPage = live.data && !live.isPending ? Math.max(Math.ceil(live.data.total / pageSize), 1) : page;
+  useEffect(() => {
+    if (page > lastPage) update({ page: lastPage });
+  }, [page, lastPage]);
   return { ...live, search, page, pageSize, sorting, update };
 }
 
@@ -91,7 +97,7 @@ export function ListCard<T>(
         {({ items, total }) => (
           <div aria-busy={list.isPending}>
             {total > 0 ? children(items) : list.search ? noMatch : empty}
-            {total > items.length && <Pager list={list} total={total} />}
+            {items.length > 0 && total > items.length && <Pager list={list} total={total} />}
           </div>
         )}
       </Loaded>
@@ -101,12 +107,16 @@ export function ListCard<T>(
 
 function Pager<T>({ list: { page, pageSize, update }, total }: { list: List<T>; total: number }) {
   const [first, lastPage] = [(page - 1) * pageSize + 1, Math.ceil(total / pageSize)];
-  const range = first > total ? "None" : `${count(first)}–${count(Math.min(page * pageSize, total))}`;
-  const goTo = (target: number) => () => update({ page: Math.min(target, lastPage) });
+  const goTo = (target: number) => (event: Event) => {
+    update({ page: target });
+    // The pager is below the rows, but the user reads the new page from its first row.
+    const card = (event.currentTarget as Element).closest(".card");
+    if (card && card.getBoundingClientRect().top < 0) card.scrollIntoView();
+  };
   return (
     <div class="card-footer">
-      <span>
-        {range} of {count(total)}
+      <span role="status">
+        {count(first)}–{count(Math.min(page * pageSize, total))} of {count(total)}
       </span>
       <div class="row">
         <Button icon="left" label="Previous page" disabled={page === 1} onClick={goTo(page - 1)} />

@@ -85,7 +85,7 @@ function SettingList({ canEdit, ...resource }: Resource & { canEdit: boolean }) 
 function Name({ setting: { name, documentation } }: { setting: Setting }) {
   return (
     <>
-      <span class="mono">{name}</span>
+      <span class="mono setting-name">{name}</span>
       <p class="muted small clamp secondary" title={documentation ?? undefined}>
         <Documentation text={documentation} />
       </p>
@@ -99,9 +99,12 @@ function Documentation({ text }: { text?: string | null }) {
 
 function Value({ setting: { name, value, is_sensitive } }: { setting: Setting }) {
   if (!value) return <span class="muted">{is_sensitive ? "Hidden" : value === "" ? "Empty" : "Not set"}</span>;
+  const converted = inUnits(name, value);
   return (
     <div class="setting-value">
-      <span class="mono">{value}</span> <span class="muted small">{inUnits(name, value)}</span>
+      {/* A list wraps after its commas. */}
+      <span class="mono">{value.split(/(?<=,)/).flatMap((item) => [item, <wbr />])}</span>{" "}
+      {converted && <span class="muted small">({converted})</span>}
     </div>
   );
 }

@@ -60,6 +60,7 @@ function AppliedState() {
             {
               title: "Image hash",
               kind: "number",
+              isSecondary: true,
               cell: ({ status }) => (status ? <span class="mono">{status.image_hash}</span> : <Unknown />),
             },
           ]}

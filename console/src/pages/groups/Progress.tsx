@@ -3,7 +3,7 @@
 import type { Schemas } from "../../api/types";
 import { Badge } from "../../components/Badge";
 import { Checkbox } from "../../components/Fields";
-import { Offset, PartitionList, TopicLink } from "../../components/Figure";
+import { Offset, PartitionList, PartitionName } from "../../components/Figure";
 import { Card } from "../../components/Layout";
 import { ListTable, useList } from "../../components/List";
 import { Empty } from "../../components/States";
@@ -28,15 +28,7 @@ export function Offsets({ id }: { id: string }) {
       empty={<Empty title="No committed offsets" />}
       rowKey={(row) => `${row.topic} ${row.partition}`}
       columns={[
-        {
-          title: "Partition",
-          kind: "name",
-          cell: (row) => (
-            <>
-              <TopicLink name={row.topic} /> <span class="muted">{row.partition}</span>
-            </>
-          ),
-        },
+        { title: "Partition", kind: "name", cell: (row) => <PartitionName {...row} /> },
         {
           title: "Consumer",
           isSecondary: true,

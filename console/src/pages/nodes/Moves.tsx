@@ -1,23 +1,34 @@
 import { useUser } from "../../api/session";
 import type { Cluster, Schemas } from "../../api/types";
-import { Meter, TopicLink, Unknown } from "../../components/Figure";
+import { Meter, PartitionName, Unknown } from "../../components/Figure";
 import { ListTable, useList } from "../../components/List";
 import { Empty, Notice } from "../../components/States";
 import { bytes, plural } from "../../lib/format";
+import { isDraining } from "./NodeTable";
 
 type Move = Schemas["PartitionMove"];
 
 /** Shows the drains and reassignments in progress, if there are any. */
 export function Moves({ cluster }: { cluster: Cluster }) {
   const canList = useUser().can("DESCRIBE");
-  const draining = cluster.nodes.filter((node) => node.is_drained && node.replicas > 0);
+  const drained = cluster.nodes.filter((node) => node.is_drained && node.replicas > 0);
   return (
     <>
-      {draining.map(({ id, replicas, leaders }) => (
-        <Notice key={id} tone="accent" title={`Node ${id} is being drained`}>
-          It still has {plural(replicas, "replica")}, and leads {plural(leaders, "partition")}.
-        </Notice>
-      ))}
+      {drained.map((node) => {
+        const isMoving = isDraining(node, cluster);
+        return (
+          <Notice key={node.id} tone="accent" title={`Node ${node.id} is ${isMoving ? "being drained" : "drained"}`}>
+            It still has {plural(node.replicas, "replica")}, and leads {plural(node.leaders, "partition")}.
+            {!isMoving && (
+              <>
+                {" "}
+                No reassignment is in progress. A node keeps its replicas if no other node can host them, or if it was
+                drained with <code>--keep-replicas</code>.
+              </>
+            )}
+          </Notice>
+        );
+      })}
       {canList && cluster.partitions.reassigning > 0 && <Reassignments />}
     </>
   );
@@ -35,10 +46,9 @@ function Reassignments() {
       empty={<Empty icon="check" title="All reassignments are complete" />}
       rowKey={(move) => `${move.topic} ${move.partition}`}
       columns={[
-        { title: "Topic", kind: "name", cell: (move) => <TopicLink name={move.topic} /> },
-        { title: "Partition", kind: "number", cell: (move) => move.partition },
-        { title: "From nodes", kind: "number", cell: (move) => without(move.replicas, move.adding) },
-        { title: "To nodes", kind: "number", cell: (move) => without(move.replicas, move.removing) },
+        { title: "Partition", kind: "name", cell: (move) => <PartitionName {...move} /> },
+        { title: "From nodes", isSecondary: true, cell: (move) => without(move.replicas, move.adding) },
+        { title: "To nodes", cell: (move) => without(move.replicas, move.removing) },
         { title: "Copied", kind: "number", cell: (move) => <Progress move={move} /> },
       ]}
     />

@@ -11,11 +11,12 @@ import { NodeState, roles } from "./NodeTable";
 
 export function NodePage({ id }: { id: string }) {
   const live = useCluster();
-  const node = live.data?.nodes.find((node) => String(node.id) === id);
-  const badges = node && (
+  const cluster = live.data;
+  const node = cluster?.nodes.find((node) => String(node.id) === id);
+  const badges = cluster && node && (
     <>
-      <NodeState node={node} />
-      {live.data?.controller?.node_id === node.id && <Badge tone="accent">Controller</Badge>}
+      <NodeState node={node} cluster={cluster} />
+      {cluster.controller?.node_id === node.id && <Badge tone="accent">Controller</Badge>}
     </>
   );
   return (

@@ -17,8 +17,8 @@ export function Traffic() {
         {(history) => {
           const axis = { timesMs: history.time_ms, stepMs: STEP_MS };
           const throughput = [
-            { label: "produced", values: history.bytes_in },
-            { label: "consumed", values: history.bytes_out },
+            { label: "in", values: history.bytes_in },
+            { label: "out", values: history.bytes_out },
           ];
           const latency = [
             { label: "median", values: history.produce_p50_ms },
@@ -26,12 +26,7 @@ export function Traffic() {
           ];
           return (
             <div class="charts">
-              <Chart
-                {...axis}
-                title="Records"
-                format={rate}
-                series={[{ label: "produced", values: history.records_in }]}
-              />
+              <Chart {...axis} title="Records" format={rate} series={[{ label: "in", values: history.records_in }]} />
               <Chart {...axis} title="Throughput" format={byteRate} series={throughput} />
               <Chart {...axis} title="Produce latency" format={milliseconds} series={latency} />
             </div>

@@ -72,19 +72,22 @@ export function RecordDetails({ topic, record }: { topic: string; record: KafkaR
           {headers.length === 0 && <p class="muted">The record has no headers.</p>}
           <Facts items={headers.map(({ name, value }) => [name, <HeaderValue payload={value} />])} />
         </div>
-        <Facts
-          items={[
-            ["Timestamp", timestampOf(record)],
-            ["Partition", partition],
-            ["Offset", offset],
-          ]}
-        />
+        <div>
+          <h3 class="block-header">Position</h3>
+          <Facts
+            items={[
+              ["Partition", partition],
+              ["Offset", offset],
+              ["Timestamp", timestampOf(record)],
+            ]}
+          />
+        </div>
         <div class="row">
           <Button icon="terminal" onClick={showCommands}>
             Copy as a command
           </Button>
           <a class="button" href={path`/topics/${topic}/records/${partition}/${offset}`}>
-            Link to this record
+            Permalink
           </a>
         </div>
       </div>

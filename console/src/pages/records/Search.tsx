@@ -48,10 +48,15 @@ export function Search({ topic, params, actions }: Props) {
   const hasStart = Boolean(params.offset || params.timestamp_ms);
   const isOldestFirst = params.order ? params.order === "oldest" : hasStart;
   const unavailable = Object.entries(last?.unavailable ?? {});
+  const isComplete = last?.is_complete && unavailable.length === 0;
   const total = hasStart || params.partition ? null : topic.records;
-  const progress = last?.is_complete
+  const progress = isComplete
     ? `Scanned ${plural(scanned, "record")}, to the ${isOldestFirst ? "end" : "start"} of the log`
     : `Scanned ${count(scanned)}${total ? ` of about ${count(total)}` : ""} records`;
+  const advice =
+    unavailable.length > 0
+      ? "The search is incomplete. Continue it to try the unavailable partitions again."
+      : "The search has paused to limit its load on the cluster. Continue it to scan more records.";
   const title = last ? plural(records.length, isFiltered ? "matching record" : "record") : "Records";
   return (
     <Card title={title} description={isOldestFirst ? "Oldest first" : "Newest first"} actions={actions}>
@@ -69,12 +74,8 @@ export function Search({ topic, params, actions }: Props) {
       )}
       {records.length > 0 && <RecordTable topic={topic.name} records={records} />}
       {last && records.length === 0 && (
-        <Empty
-          icon="search"
-          title={last.is_complete ? (isFiltered ? "No record matches" : "No records") : "No match so far"}
-        >
-          {!last.is_complete &&
-            "The search has paused to limit its load on the cluster. Continue it to scan more records."}
+        <Empty icon="search" title={`No ${isFiltered ? "matching " : ""}records${isComplete ? "" : " so far"}`}>
+          {!isComplete && advice}
         </Empty>
       )}
       {error ? <ErrorNotice error={error} /> : !last && <Skeleton />}
@@ -82,11 +83,11 @@ export function Search({ topic, params, actions }: Props) {
         <div class="card-footer">
           <span class="metered" role="status">
             {progress}
-            {isFiltered && !last.is_complete && total ? <Meter fraction={scanned / total} /> : null}
+            {isFiltered && !isComplete && total ? <Meter fraction={scanned / total} /> : null}
           </span>
-          {(!last.is_complete || unavailable.length > 0) && (
+          {!isComplete && (
             <Button aria-busy={isBusy} onClick={load}>
-              {isFiltered ? "Continue search" : "Load more"}
+              {isFiltered || records.length === 0 ? "Continue search" : "Load more"}
             </Button>
           )}
         </div>

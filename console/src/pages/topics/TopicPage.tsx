@@ -96,7 +96,7 @@ function Overview({ topic }: { topic: Topic }) {
     <>
       <Stats
         items={[
-          ["Records", <Figure value={topic.records} />, "including compacted records"],
+          ["Records", <Figure value={topic.records} />, "before compaction"],
           ["Size", <Figure value={topic.bytes} as={bytes} />, "of one replica"],
           [
             "Produced",

@@ -29,13 +29,13 @@ const COLUMNS: Column<Topic>[] = [
   },
   {
     ...SECONDARY,
-    title: "In",
+    title: "Bytes in",
     sort: "bytes_in",
     cell: ({ rates }) => <Figure value={rates?.bytes_in} as={byteRate} />,
   },
   {
     ...SECONDARY,
-    title: "Out",
+    title: "Bytes out",
     sort: "bytes_out",
     cell: ({ rates }) => <Figure value={rates?.bytes_out} as={byteRate} />,
   },
