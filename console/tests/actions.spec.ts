@@ -4,7 +4,7 @@ import { expect } from "@playwright/test";
 import { BINARY, openTransaction } from "./cluster";
 import { audit, button, GROUP, HTML, shows, submitDialog, test } from "./fixtures";
 
-test("a topic is created, changed, produced to and deleted", async ({ page }) => {
+test("a topic is created, changed, produced to, listed and deleted", async ({ page }) => {
   await page.goto("/topics");
   await submitDialog(page, "Create topic", { Name: "new", Partitions: "2", Settings: "segment.ms=7200000" });
   await submitDialog(page, "Add partitions");
@@ -15,12 +15,30 @@ test("a topic is created, changed, produced to and deleted", async ({ page }) =>
   await shows(page, "3 h");
   await submitDialog(page, "Produce record", { Key: "k", Value: '{"id":9007199254740993}' });
   await shows(page, '"id": 9007199254740993');
+
+  await page.goto("/topics");
+  const names = page.locator("td.cell-name");
+  const heading = page.getByRole("columnheader", { name: "Records", exact: true });
+  await heading.getByRole("button").click();
+  await expect(heading).toHaveAttribute("aria-sort", "descending");
+  await heading.getByRole("button").click();
+  await expect(names).toHaveText(["new", "events"]);
+  await page.reload();
+  await expect(names).toHaveText(["new", "events"]);
+
+  await page.getByRole("link", { name: "new", exact: true }).click();
   await submitDialog(page, "Delete", { "Type new to confirm": "new" });
-  await expect(page.locator("td.cell-name")).toHaveText(["events"]);
+  await expect(names).toHaveText(["events"]);
 });
 
 test("the keyboard finds a record, whose copied commands survive a shell", async ({ page, cluster }) => {
   await page.goto("/topics/events/records");
+  await shows(page, "3 records");
+  // The time is ten minutes ago by default, and the first record is an hour old.
+  await page.getByLabel("Start from").selectOption("A time");
+  await button(page, "Search").click();
+  await expect(page.locator("button .record-key")).toHaveText(["big", HTML]);
+  await button(page, "Clear filters").click();
   await shows(page, "3 records");
   await page.keyboard.press("/");
   await page.keyboard.type("onerror\n");

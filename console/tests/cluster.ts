@@ -1,4 +1,4 @@
-import { spawn } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { connect } from "node:net";
@@ -35,6 +35,10 @@ export async function startCluster(flags: string[]) {
       const { pid } = nodes[node - 1]!;
       frozen[signal === "SIGSTOP" ? "add" : "delete"](pid);
       process.kill(pid, signal);
+    },
+    /** Runs a command of `chronik` against a cluster without authentication. */
+    cli(command: string) {
+      execFileSync(BINARY, [...command.split(" "), `--bootstrap=${server}`], { env, stdio: "pipe" });
     },
     /** Calls the API as the administrator. */
     async api(method: string, path: string, body?: unknown) {

@@ -3,9 +3,17 @@ import { audit, shows, test } from "./fixtures";
 
 test.use({ flags: "--nodes=3" });
 
-test("lost and frozen nodes are shown instead of stale figures", async ({ page, cluster }) => {
+test("a reassignment shows its progress, and lost nodes show no stale figures", async ({ page, cluster }) => {
+  await cluster.api("POST", "/topics", { name: "moved", partitions: 1, replication_factor: 1 });
+  cluster.cli("perf produce moved --records=8000 --size=1000");
   await page.goto("/");
   await shows(page, "Partitions in sync");
+  cluster.cli("partition reassign moved --replicas=1,2,3 --throttle=1000");
+  const moves = page.getByRole("table", { name: "reassignments" });
+  await expect(moves.getByRole("row", { name: /moved/ })).toContainText(/B of 16(\.\d)? MB/);
+  cluster.cli("partition cancel moved");
+  await expect(moves).toBeHidden();
+
   cluster.signal(1, "SIGSTOP");
   await shows(page, "It has stopped responding");
   await expect(page.getByText("Partitions in sync")).toBeHidden();

@@ -1,5 +1,5 @@
-import { expect } from "@playwright/test";
-import { audit, GROUP, logIn, shows, test } from "./fixtures";
+import { expect, type APIRequestContext, type Page } from "@playwright/test";
+import { audit, button, GROUP, logIn, shows, test } from "./fixtures";
 
 /** Each page, and text that shows that its data has arrived. */
 const PAGES: Record<string, string | RegExp> = {
@@ -45,7 +45,41 @@ for (const flags of ["--nodes=1", "--nodes=3", "--nodes=1 --secure", "--nodes=3 
   });
 }
 
-test("files have a strict policy, and only assets are cached", async ({ request }) => {
+test("long lists are paged, the theme is remembered, and files have a strict policy", async ({ page, request }) => {
+  await test.step("pager", () => checkPager(page));
+  await test.step("theme", () => checkTheme(page));
+  await test.step("files", () => checkFiles(request));
+});
+
+async function checkPager(page: Page) {
+  await page.goto("/nodes/1");
+  await shows(page, /^1–50 of/);
+  const first = page.locator("td.cell-text .mono").first();
+  const firstName = await first.innerText();
+  await button(page, "Next page").click();
+  await shows(page, /^51–100 of/);
+  await expect(first).not.toHaveText(firstName);
+  await expect(first).toBeInViewport();
+  await button(page, "Previous page").click();
+  await expect(first).toHaveText(firstName);
+  // A page beyond the end leads to the last page.
+  await page.goto("/nodes/1?page=99");
+  await shows(page, /^\d+–(\d+) of \1$/);
+  await expect(button(page, "Next page")).toBeDisabled();
+}
+
+async function checkTheme(page: Page) {
+  const root = page.locator("html");
+  await button(page, "Use the dark theme").click();
+  await page.reload();
+  await expect(root).toHaveCSS("color-scheme", "dark");
+  // Choosing the system's theme makes the console follow the system again.
+  await button(page, "Use the light theme").click();
+  await expect(root).toHaveCSS("color-scheme", "light dark");
+}
+
+/** Checks the content security policy, and that only assets are cached. */
+async function checkFiles(request: APIRequestContext) {
   const page = await request.get("/any/page", { headers: { Accept: "text/html" } });
   expect(page.headers()).toMatchObject({ "cache-control": "no-cache", "x-content-type-options": "nosniff" });
   expect(page.headers()["content-security-policy"]).toMatch(/^default-src 'none'.*frame-ancestors 'none'/);
@@ -60,4 +94,4 @@ test("files have a strict policy, and only assets are cached", async ({ request 
   for (const path of ["/api", "/api/v2", "/assets/old.js"])
     expect((await request.get(path, { headers: { Accept: "text/html" } })).status()).toBe(404);
   expect((await request.get("/any/page")).status()).toBe(404);
-});
+}
