@@ -18,7 +18,7 @@ use chronik_metadata::Topic;
 use chronik_protocol::types::BrokerId;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -35,6 +35,8 @@ const MAX_IDLE_PRODUCERS: usize = 64;
 const MAX_CLIENTS: usize = 4;
 /// The number of event streams that one caller can have open.
 const MAX_STREAMS: usize = 16;
+/// The number of a caller's tails that can fetch at once, which bounds the memory of their decoded records.
+const MAX_TAIL_FETCHES: usize = 4;
 /// The longest throttle time that a request waits for. With a longer one, it is rejected.
 const MAX_THROTTLE_WAIT: Duration = Duration::from_secs(1);
 /// The time without requests after which a caller's clients are closed.
@@ -54,6 +56,7 @@ pub(crate) struct Account {
     requests: Arc<Semaphore>,
     leases: Arc<Semaphore>,
     streams: Arc<Semaphore>,
+    tail_fetches: Arc<Semaphore>,
     idle_clients: Mutex<Vec<Client>>,
     /// The producers, least recently used first. A new producer for each request would soon exhaust the producer state
     /// that brokers keep for the user.
@@ -72,13 +75,14 @@ pub(crate) struct ClientLease {
 impl Accounts {
     pub(crate) fn of(&self, caller: &Caller) -> Arc<Account> {
         let new = || {
-            let [requests, leases, streams] =
-                [MAX_REQUESTS, MAX_CLIENTS, MAX_STREAMS].map(|n| Arc::new(Semaphore::new(n)));
+            let [requests, leases, streams, tail_fetches] =
+                [MAX_REQUESTS, MAX_CLIENTS, MAX_STREAMS, MAX_TAIL_FETCHES].map(|n| Arc::new(Semaphore::new(n)));
             Arc::new(Account {
                 waiting: Semaphore::new(MAX_WAITING),
                 requests,
                 leases,
                 streams,
+                tail_fetches,
                 idle_clients: Mutex::default(),
                 idle_producers: Mutex::default(),
                 busy_until: Instant::now().into(),
@@ -109,6 +113,14 @@ impl Account {
             sleep(left).await;
         }
         Ok(permit)
+    }
+
+    /// Waits until a tail of the caller may fetch.
+    pub(crate) async fn admit_tail_fetch(&self) -> OwnedSemaphorePermit {
+        let permit = acquire(&self.tail_fetches).await;
+        let busy_until = *self.busy_until.lock();
+        sleep_until(busy_until).await;
+        permit
     }
 
     pub(crate) fn admit_stream(&self) -> Result<OwnedSemaphorePermit> {

@@ -59,10 +59,6 @@ impl Error {
         )
     }
 
-    pub(crate) fn is_too_many_requests(&self) -> bool {
-        self.status == StatusCode::TOO_MANY_REQUESTS
-    }
-
     /// Creates the error that a Kafka request would have returned.
     pub(crate) fn kafka(code: ErrorCode, message: impl Into<String>) -> Self {
         ApiError { code: code.code(), message: Some(message.into()) }.into()

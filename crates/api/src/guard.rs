@@ -118,32 +118,34 @@ async fn authenticate(state: &Arc<State>, connection: &HttpConnection, headers: 
     }
 }
 
-/// Runs a handler with [`metered`], and converts its errors to the API's format.
+/// Runs a handler within the caller's limits, and charges its thread time to the caller's request quota.
 pub(crate) async fn run_metered(context: &Context, handler: impl Future<Output = Response>) -> Response {
-    metered(context, async { Ok(with_json_errors(handler.await).await) }).await.into_response()
-}
-
-/// Runs `work` within the caller's limits, and charges its thread time to the caller's request quota.
-pub(crate) async fn metered<T>(context: &Context, work: impl Future<Output = Result<T>>) -> Result<T> {
     let account = context.state.accounts.of(&context.caller);
-    let (mut work, mut spent) = (pin!(work), Duration::ZERO);
     let run = async {
         let _permit = account.admit_request().await?;
-        let timed = poll_fn(|cx| {
-            let start = Instant::now();
-            let polled = work.as_mut().poll(cx);
-            spent += start.elapsed();
-            polled
-        });
-        timed.await
+        Ok(with_json_errors(handler.await).await)
     };
-    let result = timeout(REQUEST_TIMEOUT, run).await.unwrap_or_else(|_| {
+    let response = charge_time(context, timeout(REQUEST_TIMEOUT, run)).await.unwrap_or_else(|_| {
         let seconds = REQUEST_TIMEOUT.as_secs();
         let message = format!("the request did not finish within {seconds} seconds; a change may still take effect");
         Err(Error::new(StatusCode::GATEWAY_TIMEOUT, message))
     });
-    account.throttle(context.caller.charge_time(&context.state.gateway.metadata().image(), CLIENT_ID, spent));
-    result
+    response.into_response()
+}
+
+/// Runs `work`, and charges its thread time to the caller's request quota.
+pub(crate) async fn charge_time<T>(context: &Context, work: impl Future<Output = T>) -> T {
+    let (mut work, mut spent) = (pin!(work), Duration::ZERO);
+    let timed = poll_fn(|cx| {
+        let start = Instant::now();
+        let polled = work.as_mut().poll(cx);
+        spent += start.elapsed();
+        polled
+    });
+    let output = timed.await;
+    let throttle = context.caller.charge_time(&context.state.gateway.metadata().image(), CLIENT_ID, spent);
+    context.state.accounts.of(&context.caller).throttle(throttle);
+    output
 }
 
 /// Converts an error of the web framework, such as an invalid parameter, from text to the API's error format.

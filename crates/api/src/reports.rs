@@ -39,12 +39,11 @@ impl Reports {
         self.by_node.get(&node)?.as_ref().ok()
     }
 
-    /// Returns whether the node has reported on the partitions that it leads in `image`. During a leader change, the
-    /// node's image can differ, and a sum over the reports would then omit or repeat a partition.
-    pub(crate) fn covers_leader(&self, image: &Image, node: BrokerId) -> bool {
-        self.of(node).is_some_and(|report| {
-            report.partitions_version == image.partitions_version().0 || report.leaders == image.load(node).leaders
-        })
+    /// Returns the reports of the nodes that led the same partitions as in `image`. During a leader change, the nodes'
+    /// images differ, and a sum over all reports would omit or repeat a partition.
+    pub(crate) fn of_leaders(&self, image: &Image) -> BTreeMap<BrokerId, &Report> {
+        let arrived = self.by_node.iter().filter_map(|(node, report)| Some((*node, report.as_ref().ok()?)));
+        arrived.filter(|(node, report)| report.has_leadership_of(image, *node)).collect()
     }
 
     /// Returns the reports that have arrived.

@@ -140,7 +140,7 @@ impl Broker {
     /// Starts to sample the node's activity, and makes the HTTP server pass the paths that it does not know to the
     /// router that `routes` returns. `routes` is called for the first such request.
     pub fn serve_http(&self, routes: fn(Gateway) -> axum::Router) {
-        self.http_state.extend(&self.network, routes);
+        self.http_state.extend(&self.network, &self.addresses, routes);
     }
 
     /// Returns the bound addresses, in the order of the configured listeners.

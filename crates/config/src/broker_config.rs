@@ -394,7 +394,9 @@ impl BrokerConfig {
     pub fn http_api_listener(&self) -> usize {
         let preference = |index: &usize| {
             let listener = &self.listeners[*index];
-            (listener.controller, !listener.authenticates(), self.is_internal_listener(*index), listener.sasl.is_none())
+            let (is_open, is_internal) = (!listener.authenticates(), self.is_internal_listener(*index));
+            // The API serves remote clients of a TLS listener only over HTTPS, which needs authentication.
+            (listener.controller, is_open, is_open && listener.tls.is_some(), is_internal, listener.sasl.is_none())
         };
         self.http_security_listener.or_else(|| (0..self.listeners.len()).min_by_key(preference)).unwrap_or(0)
     }

@@ -7,7 +7,7 @@ use axum::extract::Path;
 use chronik_broker::{Lag, LagAmount, LagSample, ReportQuery};
 use chronik_metadata::Topic;
 use chronik_metadata::image::Group;
-use chronik_protocol::types::TopicId;
+use chronik_protocol::types::{BrokerId, TopicId};
 use chronik_security::acl::{Operation, ResourceType};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -58,16 +58,18 @@ enum LagStatus {
 /// The lag of groups in the topics that the caller may describe.
 pub(super) struct GroupLags<'a> {
     view: &'a View,
-    reports: &'a Reports,
+    /// The nodes whose reports are in `sums`.
+    leaders: BTreeSet<BrokerId>,
     only_topic: Option<TopicId>,
     sums: HashMap<&'a str, LagAmount>,
 }
 
 impl<'a> GroupLags<'a> {
     pub(super) fn new(view: &'a View, reports: &'a Reports, only_topic: Option<TopicId>) -> Self {
-        let mut lags = GroupLags { view, reports, only_topic, sums: HashMap::new() };
-        lags.sums.reserve(reports.iter().map(|report| report.lag.len()).max().unwrap_or(0));
-        for Lag(group, topic, _, amount) in reports.iter().flat_map(|report| &report.lag) {
+        let reports = reports.of_leaders(&view.image);
+        let mut lags = GroupLags { view, leaders: reports.keys().copied().collect(), only_topic, sums: HashMap::new() };
+        lags.sums.reserve(reports.values().map(|report| report.lag.len()).max().unwrap_or(0));
+        for Lag(group, topic, _, amount) in reports.into_values().flat_map(|report| &report.lag) {
             if lags.counted_topic(*topic).is_some() {
                 lags.sums.entry(group).and_modify(|sum| *sum = sum.plus(*amount)).or_insert(*amount);
             }
@@ -77,7 +79,7 @@ impl<'a> GroupLags<'a> {
 
     pub(super) fn of(&self, id: &str, group: &Group) -> LagAmount {
         let partitions = group.offsets().iter().filter_map(|c| self.counted_topic(c.topic_id)?.partition(c.partition));
-        match partitions.into_iter().all(|state| self.reports.covers_leader(&self.view.image, state.leader)) {
+        match partitions.into_iter().all(|state| self.leaders.contains(&state.leader)) {
             true => self.sums.get(id).copied().unwrap_or(LagAmount::ZERO),
             false => LagAmount::UNKNOWN,
         }

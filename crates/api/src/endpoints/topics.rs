@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use axum::Json;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
-use chronik_broker::{Rates, ReplicaActivity, ReportQuery};
+use chronik_broker::{Rates, ReplicaActivity, Report, ReportQuery};
 use chronik_client::{NewTopic, TopicResult};
 use chronik_metadata::{Partition, Topic};
 use chronik_protocol::id::encode_id;
@@ -136,8 +136,7 @@ struct Figures {
 
 /// The reports on topics, as far as the caller may see them.
 struct TopicFigures<'a> {
-    view: &'a View,
-    reports: &'a Reports,
+    reports: BTreeMap<BrokerId, &'a Report>,
     sums: HashMap<TopicId, Figures>,
     can_describe_cluster: bool,
 }
@@ -149,19 +148,20 @@ impl<'a> TopicFigures<'a> {
         rates: Some(Rates { records_in: 0.0, bytes_in: 0.0, bytes_out: 0.0 }),
     };
 
-    fn new(view: &'a View, reports: &'a Reports) -> Self {
-        let mut sums = HashMap::with_capacity(reports.iter().map(|report| report.topics.len()).max().unwrap_or(0));
-        for share in reports.iter().flat_map(|report| &report.topics) {
+    fn new(view: &View, reports: &'a Reports) -> Self {
+        let reports = reports.of_leaders(&view.image);
+        let mut sums = HashMap::with_capacity(reports.values().map(|report| report.topics.len()).max().unwrap_or(0));
+        for share in reports.values().flat_map(|report| &report.topics) {
             let sum: &mut Figures = sums.entry(share.id).or_insert(Self::EMPTY);
             sum.bytes = sum.bytes.zip(share.bytes).map(|(a, b)| a.saturating_add(b));
             sum.records = sum.records.zip(share.records).map(|(a, b)| a.saturating_add(b));
             sum.rates = sum.rates.map(|rates| rates.plus(share.rates));
         }
-        TopicFigures { view, reports, sums, can_describe_cluster: view.can_describe_cluster() }
+        TopicFigures { reports, sums, can_describe_cluster: view.can_describe_cluster() }
     }
 
     fn of(&self, topic: &Topic) -> Figures {
-        if topic.partitions().iter().any(|state| !self.reports.covers_leader(&self.view.image, state.leader)) {
+        if topic.partitions().iter().any(|state| !self.reports.contains_key(&state.leader)) {
             return Figures { bytes: None, records: None, rates: None };
         }
         let sum = self.sums.get(&topic.id).copied().unwrap_or(Self::EMPTY);

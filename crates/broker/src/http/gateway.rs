@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_config::{BrokerConfig, HostPort, Roles};
+use chronik_config::{BrokerConfig, Roles};
 use chronik_env::Env;
 use chronik_protocol::peer::PeerRequestType;
 use chronik_protocol::types::BrokerId;
@@ -23,13 +23,15 @@ use crate::peers::Connection;
 pub struct Gateway {
     network: Arc<Network>,
     activity: Arc<Activity>,
+    /// The bound addresses, in the order of the configured listeners.
+    addresses: Vec<SocketAddr>,
     /// At most one idle connection for reports to each node.
     idle: Mutex<HashMap<BrokerId, Connection>>,
 }
 
 impl Gateway {
-    pub(super) fn new(network: Arc<Network>, activity: Arc<Activity>) -> Self {
-        Gateway { network, activity, idle: Mutex::default() }
+    pub(super) fn new(network: Arc<Network>, activity: Arc<Activity>, addresses: Vec<SocketAddr>) -> Self {
+        Gateway { network, activity, addresses, idle: Mutex::default() }
     }
 
     /// Returns the node's clock, RNG and threads.
@@ -72,7 +74,12 @@ impl Gateway {
             Some("clients of this cluster need certificates; set http.security.listener.name to use the HTTP API")
         } else {
             let [peer, local] = [connection.origin.peer, connection.origin.local].map(|a| a.ip().to_canonical());
-            address_refusal(&listener.address, listener.tls.is_some(), peer, local)
+            address_refusal(
+                self.addresses[connection.origin.listener].ip().to_canonical(),
+                listener.tls.is_some(),
+                peer,
+                local,
+            )
         }
     }
 
@@ -113,15 +120,14 @@ impl Gateway {
 
 /// Returns the reason why a client at `peer`, which has reached this node's address `local` without TLS, must not act
 /// as a client of the Kafka listener at `listener`.
-fn address_refusal(listener: &HostPort, has_tls: bool, peer: IpAddr, local: IpAddr) -> Option<&'static str> {
-    let bound_ip = listener.host.parse::<IpAddr>().ok().filter(|ip| !ip.is_unspecified());
+fn address_refusal(listener: IpAddr, has_tls: bool, peer: IpAddr, local: IpAddr) -> Option<&'static str> {
     if peer.is_loopback() {
         None
     } else if listener.is_loopback() {
         Some("the Kafka listener of this node accepts only local clients, so the HTTP API does too")
     } else if has_tls {
         Some("this cluster uses TLS, so remote clients need HTTPS; set http.security.listener.name or forward the port")
-    } else if bound_ip.is_some_and(|ip| ip.to_canonical() != local) {
+    } else if !listener.is_unspecified() && listener != local {
         Some("the Kafka listener of this node does not listen on this address, so the HTTP API does not serve it")
     } else {
         None
@@ -135,14 +141,14 @@ mod tests {
     #[test]
     fn remote_client_is_served_only_if_the_kafka_listener_would_accept_its_connection() {
         let is_served = |host: &str, has_tls, peer: [u8; 4]| {
-            let listener = HostPort { host: host.to_owned(), port: 9092 };
-            address_refusal(&listener, has_tls, peer.into(), [10, 0, 0, 1].into()).is_none()
+            let listener = host.parse().expect("the host should be an IP address");
+            address_refusal(listener, has_tls, peer.into(), [10, 0, 0, 1].into()).is_none()
         };
         let cases = [
             ("0.0.0.0", false, true),
             ("10.0.0.1", false, true),
             ("0.0.0.0", true, false),
-            ("localhost", false, false),
+            ("127.0.1.1", false, false),
             ("192.168.0.1", false, false),
         ];
         for (host, has_tls, expected) in cases {

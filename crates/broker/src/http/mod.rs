@@ -16,6 +16,7 @@ mod scrape;
 mod server;
 mod snapshot;
 
+use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
@@ -93,10 +94,11 @@ pub(crate) struct HttpState {
 
 impl HttpState {
     /// Starts the activity reports, and passes requests for unknown paths to the router that `routes` returns.
-    pub(crate) fn extend(&self, network: &Arc<Network>, routes: fn(Gateway) -> Router) {
+    pub(crate) fn extend(&self, network: &Arc<Network>, addresses: &[SocketAddr], routes: fn(Gateway) -> Router) {
         if let Some(broker) = self.broker.get() {
             self.extension.get_or_init(|| {
-                let gateway = Gateway::new(network.clone(), Activity::start(network, broker.clone()));
+                let gateway =
+                    Gateway::new(network.clone(), Activity::start(network, broker.clone()), addresses.to_vec());
                 LazyLock::new(Box::new(move || routes(gateway)))
             });
         }

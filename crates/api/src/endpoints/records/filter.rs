@@ -14,8 +14,10 @@ use crate::error::{Error, Result};
 const MAX_PATTERN_BYTES: usize = 1_000;
 /// The limit on the size of a compiled pattern, which also limits the work to build one state of its automaton.
 const MAX_COMPILED_BYTES: usize = 256 << 10;
-/// The limit on the states that a pattern builds while it searches.
+/// The limit on the states that a regular expression builds while it searches.
 const MAX_STATE_BYTES: usize = 512 << 10;
+/// The same limit for plain text, whose number of states is linear in its length. It suffices for the longest text.
+const MAX_LITERAL_STATE_BYTES: usize = 4 << 20;
 /// The size of the largest value that is parsed for a JSON path, because a parsed value takes many times its size.
 const MAX_JSON_BYTES: usize = 2 << 20;
 
@@ -130,17 +132,24 @@ impl Pattern {
         if text.len() > MAX_PATTERN_BYTES {
             return Err(Error::invalid(format!("the {name} filter is longer than {MAX_PATTERN_BYTES} bytes")));
         }
-        let (pattern, is_unicode) = match mode {
-            MatchMode::Contains => (format!("(?i){}", regex_syntax::escape(text)), true),
-            MatchMode::Exact => (format!(r"\A{}\z", regex_syntax::escape(text)), true),
-            // A DFA supports only ASCII word boundaries.
-            MatchMode::Regex => (text.to_owned(), !text.contains(r"\b") && !text.contains(r"\B")),
+        let (pattern, state_bytes) = match mode {
+            MatchMode::Contains => (format!("(?i){}", regex_syntax::escape(text)), MAX_LITERAL_STATE_BYTES),
+            MatchMode::Exact => (format!(r"\A{}\z", regex_syntax::escape(text)), MAX_LITERAL_STATE_BYTES),
+            MatchMode::Regex => (text.to_owned(), MAX_STATE_BYTES),
         };
         let build = || -> std::result::Result<DFA, Box<dyn std::error::Error>> {
-            let parsed = syntax::parse_with(&pattern, &syntax::Config::new().utf8(false).unicode(is_unicode))?;
+            let dialect = syntax::Config::new().utf8(false);
+            let mut parsed = syntax::parse_with(&pattern, &dialect)?;
+            // A DFA supports only ASCII word boundaries.
+            if parsed.properties().look_set().contains_word_unicode() {
+                if !pattern.is_ascii() {
+                    return Err(r"a word boundary such as \b works only in an expression that is all ASCII".into());
+                }
+                parsed = syntax::parse_with(&pattern, &dialect.unicode(false))?;
+            }
             let config = thompson::Config::new().utf8(false).nfa_size_limit(Some(MAX_COMPILED_BYTES));
             let compiled = thompson::Compiler::new().configure(config).build_from_hir(&parsed)?;
-            let config = DFA::config().cache_capacity(MAX_STATE_BYTES).minimum_cache_clear_count(Some(0));
+            let config = DFA::config().cache_capacity(state_bytes).minimum_cache_clear_count(Some(0));
             Ok(DFA::builder().configure(config).build_from_nfa(compiled)?)
         };
         let unusable = |error| Error::invalid(format!("the {name} filter is not a usable regular expression: {error}"));
@@ -213,12 +222,22 @@ mod tests {
             (Regex, [r"^Order-\d", "", "", "source=^w"], Some(true)),
             (Regex, [r"\b1\.7\b", r"\p{Lu}", "", ""], Some(false)),
             (Regex, [r"\b1\.7\b", r"\w+", "", ""], Some(true)),
+            (Regex, [r"\bcafé\b", "", "", ""], None),
             (Regex, ["(", "", "", ""], None),
             (Regex, ["(a{1000}){1000}", "", "", ""], None),
             (Contains, ["", "", "$..sku", ""], None),
         ];
         for (mode, texts, expected) in cases {
             assert_eq!(matches(mode, texts), expected, "{texts:?}");
+        }
+    }
+
+    #[test]
+    fn longest_literal_with_many_different_bytes_is_found() {
+        let text: String = (b'!'..=b'~').cycle().take(MAX_PATTERN_BYTES).map(char::from).collect();
+        for mode in [MatchMode::Exact, MatchMode::Contains] {
+            let mut pattern = Some(Pattern::new("value", &text, mode).expect("a literal should compile"));
+            assert_eq!(is_match(&mut pattern, Some(text.as_bytes())).ok(), Some(true));
         }
     }
 }

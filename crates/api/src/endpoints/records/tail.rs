@@ -14,7 +14,7 @@ use super::{Record, Source};
 use crate::clients::{LOOKUP_TIMEOUT, new_client};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::guard::metered;
+use crate::guard::charge_time;
 use crate::stream::{self, EventSender};
 
 /// The pause between fetches. With [`LIMITS`], it bounds the work of one stream.
@@ -53,7 +53,7 @@ pub(crate) async fn tail_records(
 ) -> Result<Response> {
     let (filter, mut client) = (params.filter()?, new_client(&context));
     let source = Source::open(&context, &mut client, topic, params.partition, params.isolation()).await?;
-    // Each fetch counts as one of the caller's concurrent requests, which a frozen leader must not block for long.
+    // A frozen leader must not delay the caller's other tails for long.
     client.set_request_timeout(LOOKUP_TIMEOUT);
     let mut tail = Tail { fetcher: source.fetcher(LIMITS), context: context.clone(), client, source, filter };
     tail.start_missing_partitions().await?;
@@ -72,18 +72,20 @@ impl Tail {
     async fn run(&mut self, events: &EventSender) -> Error {
         let (context, mut reported) = (self.context.clone(), self.unavailable());
         events.send("records", &Batch { unavailable: reported.clone(), ..Batch::default() }).await;
+        let account = context.state.accounts.of(&context.caller);
         loop {
-            match metered(&context, self.next_batch()).await {
-                Ok(batch) if !batch.records.is_empty() || batch.skipped > 0 || batch.unavailable != reported => {
-                    events.send("records", &batch).await;
-                    reported = batch.unavailable;
-                }
-                Err(error) if !error.is_too_many_requests() => return error,
-                _ => {}
+            let permit = account.admit_tail_fetch().await;
+            let batch = match charge_time(&context, self.next_batch()).await {
+                Ok(batch) => batch,
+                Err(error) => return error,
+            };
+            drop(permit);
+            account.throttle(self.client.take_throttle());
+            if !batch.records.is_empty() || batch.skipped > 0 || batch.unavailable != reported {
+                events.send("records", &batch).await;
+                reported = batch.unavailable;
             }
-            let throttle = self.client.take_throttle();
-            context.state.accounts.of(&context.caller).throttle(throttle);
-            sleep(FETCH_INTERVAL.max(throttle)).await;
+            sleep(FETCH_INTERVAL).await;
         }
     }
 

@@ -70,11 +70,9 @@ impl Activity {
     }
 
     async fn run_query<T: Send + 'static>(self: Arc<Self>, query: ReportQuery, finish: fn(Report) -> T) -> Option<T> {
-        match query {
-            ReportQuery::Status | ReportQuery::Traffic | ReportQuery::GroupHistory(_) => {
-                Some(finish(self.build(&query)))
-            }
-            _ => self.run_job(move |activity| finish(activity.build(&query))).await,
+        match query.reads_logs() {
+            true => self.run_job(move |activity| finish(activity.build(&query))).await,
+            false => Some(finish(self.build(&query))),
         }
     }
 
@@ -92,8 +90,10 @@ impl Activity {
 
     fn build(&self, query: &ReportQuery) -> Report {
         let image = self.broker.controller.image();
-        let leaders = image.load(self.broker.settings.node_id()).leaders;
-        let mut report = Report { partitions_version: image.partitions_version().0, leaders, ..Report::default() };
+        let mut report = Report { partitions_version: image.partitions_version().0, ..Report::default() };
+        if query.reads_logs() {
+            report.leadership = report::leadership(&image, self.broker.settings.node_id());
+        }
         let scan = |budget_ms| Scan::new(&self.broker, &image, Lookup::AnyLog, budget_ms);
         match query {
             ReportQuery::Status => report.status = Some(self.status(&image)),
@@ -263,6 +263,11 @@ impl<'a> Scan<'a> {
         value
     }
 
+    fn log_bytes(&self, topic: &Topic, index: PartitionId) -> Option<u64> {
+        let logs = &self.broker.partitions;
+        logs.known_log_bytes(topic.id, index).or_else(|| self.within_budget(|| logs.log_bytes(topic, index).ok()))
+    }
+
     fn range(&self, topic: &Topic, index: PartitionId) -> Option<(i64, i64)> {
         let (start, end) = self.broker.partitions.offset_range(topic, index).filter(|_| self.reports_as_leader)?;
         Some((start.0, end.0))
@@ -277,9 +282,7 @@ impl<'a> Scan<'a> {
             let range = self.range(topic, index);
             // A log that has never had a record needs no disk access.
             if range.is_none_or(|(_, end)| end > 0) {
-                let read = || self.within_budget(|| logs.log_bytes(topic, index).ok());
-                let bytes = logs.known_log_bytes(topic.id, index).or_else(read);
-                activity.bytes = activity.bytes.zip(bytes).map(|(sum, bytes)| sum + bytes);
+                activity.bytes = activity.bytes.zip(self.log_bytes(topic, index)).map(|(sum, bytes)| sum + bytes);
             }
             activity.records = activity.records.zip(range).map(|(sum, (start, end))| sum + (end - start).max(0) as u64);
         }
@@ -291,7 +294,7 @@ impl<'a> Scan<'a> {
         let local = topic.indexed_partitions().filter(|(_, state)| state.has_replica_on(self.node_id));
         let replica = |(index, _): (PartitionId, _)| ReplicaActivity {
             partition: index.0,
-            bytes: logs.log_bytes(topic, index).ok(),
+            bytes: self.log_bytes(topic, index),
             log_end: logs.get_if_open(topic.id, index).map(|partition| partition.offsets().log_end.0),
             range: self.range(topic, index),
         };

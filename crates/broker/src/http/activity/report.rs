@@ -2,7 +2,8 @@
 //! state, its traffic, and the logs of its replicas.
 
 use bytes::Bytes;
-use chronik_protocol::types::TopicId;
+use chronik_metadata::Image;
+use chronik_protocol::types::{BrokerId, TopicId};
 use serde::{Deserialize, Serialize};
 
 /// The maximum size in bytes of an encoded query, which contains at most one group ID.
@@ -33,8 +34,8 @@ pub enum ReportQuery {
 pub struct Report {
     /// The `partitions_version` of the metadata image from which the report was built.
     pub partitions_version: i64,
-    /// The number of partitions that the node leads in that image.
-    pub leaders: u64,
+    /// A digest of the partitions that the node leads in that image. Only reports on topics and groups have it.
+    pub leadership: u64,
     /// The state of the node.
     pub status: Option<NodeStatus>,
     /// The node's traffic in the last hour, oldest first.
@@ -200,6 +201,10 @@ impl Rates {
 }
 
 impl ReportQuery {
+    pub(super) fn reads_logs(&self) -> bool {
+        !matches!(self, ReportQuery::Status | ReportQuery::Traffic | ReportQuery::GroupHistory(_))
+    }
+
     pub(crate) fn encode(&self) -> Bytes {
         encode(self)
     }
@@ -211,6 +216,11 @@ impl ReportQuery {
 }
 
 impl Report {
+    /// Returns whether `node` led the same partitions as in `image` when it built this report on topics or groups.
+    pub fn has_leadership_of(&self, image: &Image, node: BrokerId) -> bool {
+        self.partitions_version == image.partitions_version().0 || self.leadership == leadership(image, node)
+    }
+
     pub(crate) fn encode(&self) -> Bytes {
         encode(self)
     }
@@ -219,6 +229,19 @@ impl Report {
     pub fn decode(payload: &[u8]) -> Option<Self> {
         rmp_serde::from_slice(payload).ok()
     }
+}
+
+/// Returns the value of [`Report::leadership`], which must not change between versions.
+pub(super) fn leadership(image: &Image, node: BrokerId) -> u64 {
+    let mut digest = 0_u64;
+    for topic in image.topics() {
+        // Topic IDs are random, so they need no hashing.
+        let factor = topic.id.as_u64_pair().1 | 1;
+        for (index, _) in topic.indexed_partitions().filter(|(_, state)| state.leader == node) {
+            digest ^= factor.wrapping_mul(u64::from(index.0.unsigned_abs()) + 1).rotate_left(index.0.unsigned_abs());
+        }
+    }
+    digest
 }
 
 fn encode(value: &impl Serialize) -> Bytes {
@@ -235,7 +258,7 @@ mod tests {
         assert_eq!(ReportQuery::decode(b"\x81\xa5Group\xa1g"), Some(ReportQuery::Group("g".to_owned())));
         let lag = Lag("g".to_owned(), TopicId::from_u128(1), Some(2), LagAmount { records: Some(3), seconds: None });
         let report = Report { lag: vec![lag], ..Report::default() };
-        let expected = b"\x89\xb2partitions_version\x00\xa7leaders\x00\
+        let expected = b"\x89\xb2partitions_version\x00\xaaleadership\x00\
             \xa6status\xc0\xa7traffic\x90\xa6topics\x90\xa8replicas\x90\
             \xa3lag\x91\x94\xa1g\xc4\x10\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\x02\x92\x03\xc0\
             \xabrebalancing\x90\xablag_history\x90";
