@@ -53,7 +53,7 @@ impl EntryBuilder<'_> {
     fn preferred_leader(&self, partition: &Partition) -> Result<BrokerId, ElectLeaderError> {
         match partition.replicas().first().copied() {
             Some(first) if first == partition.leader => Err(ElectLeaderError::NotNeeded),
-            Some(first) if self.handing_over.contains(&first) => Err(ElectLeaderError::NotAvailable),
+            Some(first) if self.should_avoid_leading(first) => Err(ElectLeaderError::NotAvailable),
             Some(first) if partition.isr().contains(&first) && self.is_serving(first) => Ok(first),
             _ => Err(ElectLeaderError::NotAvailable),
         }

@@ -336,6 +336,8 @@ fn leadership_moves_off_a_drained_broker() {
     assert!(cluster.controller.has_pending_work());
     cluster.settle();
     assert_eq!(leaders(&cluster), [3, 2]);
+    let preferred_election = Request::ElectLeaders(ElectLeaders { unclean: false, partitions: None });
+    assert!(cluster.controller.handle(1, preferred_election).records.is_empty(), "the drained broker is not elected");
     let isr = cluster.image().topic("t").expect("the topic exists").partitions()[0].isr().to_vec();
     assert_eq!(isr, [2, 3], "the drained broker stays in the ISR");
     for name in ["u", "v", "w"] {
