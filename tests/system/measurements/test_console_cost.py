@@ -51,23 +51,21 @@ BATCH = 500
 SETUP_TIMEOUT_S = 600
 
 
-def test_console_cost(start_cluster, option, programs):
-    count, nodes, rounds, previous = (
-        option("topics", 10_000),
-        option("nodes", 1),
-        option("rounds", 3),
-        option("previous"),
-    )
+def test_console_cost(start_cluster, option, programs, binary: Path, work: Path):
+    count, nodes, rounds = option("topics", 10_000), option("nodes", 1), option("rounds", 3)
+    previous = option("previous")
     options = {"topics": option("topics"), "nodes": option("nodes"), "rounds": option("rounds")}
     options["previous"] = previous and "BINARY"
     arguments = "".join(f" --{name}={value}" for name, value in options.items() if value)
     figures = Figures(f"cargo xtask console-cost{arguments}", rounds)
 
+    # Most of an idle node's resident memory is its executable. The kernel maps megabytes more of a file that was
+    # written recently than of one that it reads from disk, so both builds run from new copies.
     if previous:
-        old = start_cluster(nodes, binary=Path(previous).resolve())
+        old = start_cluster(nodes, binary=Path(shutil.copy(previous, work / "previous")))
         populate(old, count)
         stop(old)
-    cluster = start_cluster(nodes)
+    cluster = start_cluster(nodes, binary=Path(shutil.copy(binary, work / "current")))
     populate(cluster, count)
     latencies = ListLatencies(cluster[1])
     latencies.sample()
