@@ -49,7 +49,14 @@ struct Drafts<'a> {
 
 pub(super) fn entry(before: &Image, offset: Offset, time_ms: i64, records: &[Record]) -> Vec<Event> {
     let mut drafts = Drafts { before, drafts: BTreeMap::new(), subjects: [0; KINDS] };
+    let mut created_topic = None;
     for (index, record) in records.iter().enumerate() {
+        match record {
+            // The topic's event covers its partitions. Looking each one up in the image would slow down a replay.
+            Record::Partition(r) if created_topic == Some(r.topic_id) => continue,
+            Record::Topic(r) => created_topic = Some(r.topic_id),
+            _ => {}
+        }
         drafts.record(record, &records[index + 1..]);
     }
     let to_event = |((kind, about), mut draft): ((EventKind, About), Draft)| {
