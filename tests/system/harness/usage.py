@@ -15,5 +15,5 @@ def open_files(pid: int) -> int:
 
 def cpu_seconds(pid: int) -> float:
     """Returns the user and system CPU time of all of a process's threads, in seconds."""
-    # This is the clock that clock_getcpuclockid(3) returns. `/proc` counts in steps of 10 ms, too coarse for idle nodes.
+    # This is the clock that clock_getcpuclockid(3) returns. `/proc` counts in 10 ms steps, too coarse for idle nodes.
     return time.clock_gettime(~pid << 3 | 2)

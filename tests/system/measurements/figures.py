@@ -1,4 +1,4 @@
-"""Prints the figures of a measurement, and stores them in the format from which `cargo xtask docs` writes its tables."""
+"""Prints the figures of a measurement, and stores them for the tables that `cargo xtask docs` writes."""
 
 import json
 import os
