@@ -135,7 +135,7 @@ function options(
     width: parent.clientWidth,
     height: HEIGHT,
     ms: 1,
-    padding: [8, 12, 0, 0],
+    padding: [8, 26, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false, y: false }, sync: { key: "page" }, points: { size: 7 } },
     scales: {
