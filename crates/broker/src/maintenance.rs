@@ -108,6 +108,15 @@ pub(crate) fn start(broker: &Arc<MaintenanceContext>) {
     schedule_blocking(broker, Pool::Background, scan_lock.clone(), checkpoint_interval, |broker| {
         broker.partitions.checkpoint()
     });
+    let shared = broker.clone();
+    let journal_loop = async move {
+        loop {
+            shared.partitions.wait_for_full_journal().await;
+            let partitions = shared.partitions.clone();
+            blocking_on(&*shared.env.tasks, Pool::Background, move || partitions.checkpoint_journal()).await;
+        }
+    };
+    broker.stop.spawn(&*broker.env.tasks, Box::pin(journal_loop));
     let high_watermark_interval = Duration::from_millis(broker.settings.config().high_watermark_checkpoint_interval_ms);
     schedule_blocking(broker, Pool::Background, Arc::default(), high_watermark_interval, |broker| {
         broker.partitions.checkpoint_high_watermarks()

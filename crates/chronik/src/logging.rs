@@ -100,6 +100,7 @@ const LOGGERS: &[&str] = &[
     "chronik_quorum.log.raft.elections",
     "chronik_storage",
     "chronik_storage.epoch_repair",
+    "chronik_storage.journal.replay",
     "chronik_storage.recovery",
     "chronik_storage.shared",
     "chronik_storage.transaction_log",

@@ -1,5 +1,7 @@
 //! The interface for spawning async tasks and running blocking jobs.
 
+use std::time::Duration;
+
 use tokio::sync::oneshot;
 
 use crate::net::BoxFuture;
@@ -17,7 +19,9 @@ pub enum Pool {
     LogIo,
     /// Writes and fsyncs of the metadata log.
     Metadata,
-    /// Fsyncs of the partitions that this broker leads.
+    /// Commits of the journal that the partition logs share.
+    Journal,
+    /// Fsyncs of partition logs.
     Sync,
     /// Appends and fsyncs of follower replicas.
     Replication,
@@ -55,6 +59,9 @@ pub trait Tasks: Send + Sync + 'static {
     fn run_on(&self, _pool: Pool, job: Job) {
         self.run_blocking(job);
     }
+    /// Blocks the calling job for a short time. The default implementation is for a simulation, in which no time passes
+    /// during a job.
+    fn pause_thread(&self, _duration: Duration) {}
     /// Returns the resource usage of this process, or `None` if it is not available.
     fn usage(&self) -> Option<Usage> {
         None

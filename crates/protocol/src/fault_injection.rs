@@ -47,11 +47,13 @@ pub enum Fault {
     StableOffsetPassesOpenTransaction,
     /// A Fetch response omits the aborted transactions that began in an earlier leader epoch.
     AbortedReadAfterLeaderChange,
+    /// A commit of the journal omits its fsync, so records are acknowledged before they are durable.
+    AcknowledgedBeforeSynced,
 }
 
 impl Fault {
     /// All faults that can be injected.
-    pub const ALL: [Fault; 18] = [
+    pub const ALL: [Fault; 19] = [
         Fault::ProducersUnknownToNewLeader,
         Fault::DeletedTopicLogReused,
         Fault::ElectionIgnoresLogs,
@@ -70,6 +72,7 @@ impl Fault {
         Fault::StaleMarkerAccepted,
         Fault::StableOffsetPassesOpenTransaction,
         Fault::AbortedReadAfterLeaderChange,
+        Fault::AcknowledgedBeforeSynced,
     ];
 }
 

@@ -93,7 +93,7 @@ const LOCAL_FAULTS: [FaultKind; 11] = [
 const CLUSTER_FAULTS: [FaultKind; 4] = [Partition, BrokenLinks, FlappingLinks, Dns];
 const DATA_LOSS_FAULTS: [FaultKind; 4] = [CorruptFiles, Restore, EmptyDisk, IgnoredFsync];
 /// Disk operations that are too rare to fail by chance, each with a part of its path.
-const RARE_CALLS: [(DiskCall, &str); 16] = [
+const RARE_CALLS: [(DiskCall, &str); 18] = [
     (DiskCall::Inspect, ""),
     (DiskCall::Inspect, "-"),
     (DiskCall::Entry, "-delete"),
@@ -109,7 +109,9 @@ const RARE_CALLS: [(DiskCall, &str); 16] = [
     (DiskCall::Write, ".checkpoint"),
     (DiskCall::Write, ".cleaned"),
     (DiskCall::Write, "quorum-state"),
+    (DiskCall::Write, ".journal"),
     (DiskCall::SyncData, ".cleaned"),
+    (DiskCall::SyncData, ".journal"),
 ];
 
 /// A workload that a seed can enable in addition to the producers and consumers of the test topic.

@@ -23,7 +23,7 @@ impl Log {
             return Err(AppendError::Failed);
         }
         for (header, batch) in check_batches(batches, self.log_end_offset(), self.latest_epoch())? {
-            self.write(&header, &batch[HEADER_LEN..], now_ms)?;
+            self.write(&header, &batch[HEADER_LEN..], batches.len(), now_ms)?;
         }
         Ok(())
     }

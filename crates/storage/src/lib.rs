@@ -10,6 +10,7 @@
 //! - [`Log`]: the single writer of one partition's log.
 //! - [`LogReader`]: a handle for reading concurrently with the writer.
 //! - [`SyncTicket`]: a flush that can run on another thread while appends continue.
+//! - [`journal::Journal`]: the write-ahead journal that makes small batches of all logs durable with one fsync.
 //! - [`FileCache`]: the open files and loaded indexes that all logs of a broker share.
 //! - [`RecoveryReport`]: the torn tail and corruption found while opening a log.
 //!
@@ -71,6 +72,7 @@ mod error;
 mod files;
 mod follower;
 mod index;
+pub mod journal;
 mod listing;
 mod log;
 mod lost_files;

@@ -15,6 +15,7 @@ use crate::epochs::{self, EpochCache};
 use crate::error::{AppendError, ChangeError, OpenError};
 use crate::files::FileCache;
 use crate::index::Indexes;
+use crate::journal::JournaledBatches;
 use crate::names;
 use crate::options::{CheckpointedOffsets, LastShutdown, LogOptions};
 use crate::partition_metadata;
@@ -39,7 +40,7 @@ const SMALL_SEGMENT_BYTES: u64 = 32 << 10;
 /// Invariants:
 ///
 /// - Neither the log start offset nor the synced offset exceeds the log end offset, unless the log has failed.
-/// - All records below the synced offset are durable.
+/// - All records below the synced offset are durable in their segment files.
 /// - Leader appends leave no offset gaps.
 /// - An offset is reused only after a truncation or reset.
 pub struct Log {
@@ -69,6 +70,7 @@ pub struct Log {
     /// The offsets of the producer snapshots that are on disk or scheduled to be written, in ascending order.
     pub(crate) snapshots: Vec<Offset>,
     pub(crate) unsynced: PendingWrites,
+    pub(crate) journaled: Option<Box<JournaledBatches>>,
 }
 
 /// Compile-time check that an idle log with one segment uses less than 1 KiB, excluding paths and producer state.
@@ -138,6 +140,7 @@ impl Log {
             producers: opened.producers,
             snapshots: opened.snapshots,
             unsynced: PendingWrites::default(),
+            journaled: None,
         };
         log.publish_epochs();
         log.load_transactions(opened.aborts)
@@ -167,7 +170,7 @@ impl Log {
         self.shared.end()
     }
 
-    /// Returns the offset below which all records are durable.
+    /// Returns the offset below which the segment files are flushed. See also [`Log::durable_offset`].
     pub fn synced_offset(&self) -> Offset {
         self.synced_offset
     }
@@ -221,7 +224,7 @@ impl Log {
     }
 
     /// Appends one batch as the leader, using a single vectored write. The batch is not durable until the log is
-    /// flushed.
+    /// flushed or the journal is committed.
     ///
     /// `header` must already have its final base offset and leader epoch. `body` is the rest of the batch.
     ///
@@ -253,29 +256,38 @@ impl Log {
         if epoch >= 0 && epoch < latest {
             return Err(AppendError::StaleLeaderEpoch { epoch, latest });
         }
-        self.write(header, body, now_ms)
+        self.write(header, body, size as usize, now_ms)
     }
 
-    /// Appends a batch that has already been validated.
-    pub(crate) fn write(&mut self, header: &BatchHeader, body: &[u8], now_ms: i64) -> Result<(), AppendError> {
+    /// Appends a batch that has already been validated. `append_bytes` is the size of all batches in this append.
+    pub(crate) fn write(
+        &mut self,
+        header: &BatchHeader,
+        body: &[u8],
+        append_bytes: usize,
+        now_ms: i64,
+    ) -> Result<(), AppendError> {
         assert!(header.base_offset >= self.shared.end(), "a batch must not start below the log end offset");
-        self.write_to_segment(header, body, (HEADER_LEN + body.len()) as u64, now_ms).inspect_err(|e| {
-            if let AppendError::ResourceExhausted(error) = e {
-                self.shared.files.close_files_after(error);
-            }
-        })?;
+        let location =
+            self.write_to_segment(header, body, (HEADER_LEN + body.len()) as u64, now_ms).inspect_err(|e| {
+                if let AppendError::ResourceExhausted(error) = e {
+                    self.shared.files.close_files_after(error);
+                }
+            })?;
+        self.journal_batch((header, body), location, append_bytes);
         self.on_append(header, body, now_ms);
         self.assert_invariants();
         Ok(())
     }
 
+    /// Writes a batch, and returns the base offset of its segment and its position in that file.
     fn write_to_segment(
         &mut self,
         header: &BatchHeader,
         body: &[u8],
         size: u64,
         now_ms: i64,
-    ) -> Result<(), AppendError> {
+    ) -> Result<(Offset, u64), AppendError> {
         let segment = match self.segment_for(header, size, now_ms) {
             Ok(segment) => segment,
             // The append can be retried, because the next attempt recreates anything that was only partly created.
@@ -318,7 +330,7 @@ impl Log {
         // offset.
         self.shared.set_end(header.next_offset());
         segment.publish(position + size);
-        Ok(())
+        Ok((segment.base_offset, position))
     }
 
     fn on_append(&mut self, header: &BatchHeader, body: &[u8], now_ms: i64) {
@@ -548,6 +560,7 @@ impl Log {
     pub fn complete_sync(&mut self, ticket: &SyncTicket) {
         if self.unsynced.complete(ticket) {
             self.synced_offset = self.synced_offset.max(ticket.end_offset());
+            self.complete_commits();
             self.assert_invariants();
         }
     }
@@ -577,6 +590,7 @@ impl Log {
             self.unsynced.clear();
         }
         self.synced_offset = self.shared.end();
+        self.complete_commits();
         Ok(())
     }
 
@@ -659,6 +673,8 @@ impl Log {
         if !self.has_files() {
             return;
         }
+        // A caller may rely on the snapshot being durable together with the last records.
+        self.require_flush();
         // The leader epoch checkpoint is written first, because recovery does not scan the batches below a producer
         // snapshot and so cannot rebuild their epochs.
         self.checkpoint_epochs();

@@ -26,6 +26,8 @@ pub struct LogOptions {
     pub delete: bool,
     /// `producer.id.expiration.ms`: how long the state of an idle producer is retained.
     pub producer_id_expiration_ms: i64,
+    /// Whether small batches are copied to the journal, if the log has one. It is set for `flush.mode=sync`.
+    pub uses_journal: bool,
     /// The partition's latest leader epoch at the time the log is opened. Recovery uses it to distinguish a corrupt
     /// epoch in the last batch from the start of a new epoch.
     pub max_leader_epoch: LeaderEpoch,
@@ -59,6 +61,7 @@ impl Default for LogOptions {
             retention_bytes: -1,
             delete: true,
             producer_id_expiration_ms: 24 * 3600 * 1000,
+            uses_journal: true,
             max_leader_epoch: LeaderEpoch::MAX,
             replica: None,
         }

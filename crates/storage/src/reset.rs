@@ -52,7 +52,7 @@ impl Log {
         if self.has_files() {
             // Flushing first ensures that no earlier flush job writes an outdated index, snapshot or checkpoint file
             // after the reset.
-            self.sync_now()?;
+            self.flush_and_revoke()?;
             self.replace_all(offset, now_ms)?;
         }
         self.shared.set_bounds(offset);

@@ -94,7 +94,7 @@ impl Log {
         self.write_transaction_indexes();
         // Flushing first ensures that no earlier flush job writes an outdated index, snapshot or checkpoint file after
         // the truncation.
-        self.sync_now()?;
+        self.flush_and_revoke()?;
         let (shared, point) = (self.shared.clone(), self.truncation_point(offset)?);
         let segments = shared.segments.load_full();
         let last = &segments[point.segment];

@@ -4,6 +4,7 @@ mod authentication;
 mod backup;
 mod config;
 mod frame;
+mod journal;
 mod message;
 mod metadata;
 mod metadata_log;
@@ -33,6 +34,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "message", run: message::run, seeds: message::seeds, max_len: 4096 },
     Target { name: "records", run: records::run, seeds: records::seeds, max_len: 4096 },
     Target { name: "storage", run: storage::run, seeds: storage::seeds, max_len: 4096 },
+    Target { name: "journal", run: journal::run, seeds: journal::seeds, max_len: 4096 },
     Target { name: "metadata", run: metadata::run, seeds: metadata::seeds, max_len: 4096 },
     Target { name: "metadata_log", run: metadata_log::run, seeds: metadata_log::seeds, max_len: 4096 },
     Target { name: "peer", run: peer::run, seeds: peer::seeds, max_len: 1024 },

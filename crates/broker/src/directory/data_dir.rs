@@ -9,11 +9,12 @@ use chronik_config::HostPort;
 use chronik_env::Env;
 use chronik_env::fs::{self, DirLock, Disk, OpenMode};
 use chronik_env::sync_timer::SyncTimer;
-use chronik_env::task::{Job, Pool};
+use chronik_env::task::Tasks;
 use chronik_metadata::request::DiskState;
 use chronik_protocol::Uuid;
 use chronik_protocol::types::BrokerId;
 use chronik_storage::LastShutdown;
+use chronik_storage::journal::{self, Journal};
 use chronik_storage::partition_metadata::{decode_id, encode_id};
 use tokio::sync::watch;
 use tracing::{error, info, warn};
@@ -156,6 +157,7 @@ pub(crate) struct DataDir {
     /// previous run did not end with a clean shutdown.
     clean_epoch: Option<i64>,
     unclean: UncleanTracker,
+    journal: Arc<Journal>,
     /// Subscribers are notified when the disk state changes, and when the disk becomes slow or stops being slow.
     health: watch::Sender<DiskHealth>,
     /// The timer for the fsyncs of partition logs that acknowledgments wait for.
@@ -210,6 +212,9 @@ impl DataDir {
                 (identity, FORMAT)
             }
         };
+        // Nothing may read, move or recover a log before the journal has been replayed.
+        let journal =
+            Journal::open(env.disk.clone(), path, env.random.clone(), journal::DEFAULT_CHECKPOINT_BYTES).map_err(io)?;
         let clean_epoch = take_clean_marker(&*env.disk, path).map_err(io)?;
         let unclean = UncleanTracker::open(env.disk.clone(), path.to_owned(), clean_epoch.is_some()).map_err(io)?;
         Ok(DataDir {
@@ -220,6 +225,7 @@ impl DataDir {
             format,
             clean_epoch,
             unclean,
+            journal: Arc::new(journal),
             health: watch::Sender::default(),
             log_syncs: SyncTimer::default(),
             lock,
@@ -308,9 +314,12 @@ impl DataDir {
         broker_epoch >= 0 && self.clean_epoch == Some(broker_epoch) && self.last_shutdown() == LastShutdown::Clean
     }
 
-    /// Runs a job on the dedicated fsync threads.
-    pub(crate) fn run_sync(&self, job: Job) {
-        self.env.tasks.run_on(Pool::Sync, job);
+    pub(crate) fn journal(&self) -> &Arc<Journal> {
+        &self.journal
+    }
+
+    pub(crate) fn tasks(&self) -> &dyn Tasks {
+        &*self.env.tasks
     }
 
     /// Runs an fsync that acknowledgments wait for, and includes its duration in the disk's latency.

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use chronik_env::fs::{Dir, DirEntry, DirLock, Disk, File, OpenMode, Space, is_disk_full};
 use chronik_protocol::fault_injection::{Fault, is_injected};
+use chronik_storage::journal;
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
@@ -28,11 +29,11 @@ const AVAILABLE_SPACE_DIVISOR: u64 = 16;
 /// The importance of a write, from lowest to highest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Priority {
-    /// Segments and new partition directories, which never use the reserve.
+    /// Segments, the journal and new partition directories, which never use the reserve.
     Records,
     /// The other files of a partition, which recovery and retention write. They may use a quarter of the reserve.
     Auxiliary,
-    /// The metadata log and the files at the top level of the data directory, which may use all of the reserve.
+    /// The metadata log and the other files at the top level of the data directory, which may use all of the reserve.
     Metadata,
 }
 
@@ -96,7 +97,9 @@ impl Reserve {
     fn priority_of(&self, path: &Path) -> Priority {
         let is_in = |dir: &Path| path.parent() == Some(dir);
         let is_segment = matches!(path.extension().and_then(OsStr::to_str), Some("log" | "begin" | "cleaned" | "swap"));
-        if is_in(&self.data_dir) || is_in(&self.data_dir.join(chronik_quorum::log::local::DIRECTORY)) {
+        if path.file_name().is_some_and(|name| journal::FILE_NAMES.iter().any(|journal| name == *journal)) {
+            Priority::Records
+        } else if is_in(&self.data_dir) || is_in(&self.data_dir.join(chronik_quorum::log::local::DIRECTORY)) {
             Priority::Metadata
         } else if is_segment {
             Priority::Records

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use chronik_config::TopicConfig;
 use chronik_metadata::Image;
+use chronik_metadata::feature_level::Feature;
 use chronik_metadata::image::{Configs, MIN_INSYNC_REPLICAS};
 
 use super::{Partition, Partitions};
@@ -16,6 +17,7 @@ use super::{Partition, Partitions};
 impl Partitions {
     /// Applies changes of leaders, ISRs and `min.insync.replicas`.
     pub(crate) fn apply_roles(&self, old_image: &Image, new_image: &Image) {
+        self.enable_journal(new_image);
         let has_changed = |old: &Configs, new: &Configs| old.get(MIN_INSYNC_REPLICAS) != new.get(MIN_INSYNC_REPLICAS);
         let reconfigured = self.reconfigured(old_image, new_image, has_changed);
         // `min.insync.replicas` is raised before an ISR shrinks, because the ELR depends on the new value. It is
@@ -37,6 +39,13 @@ impl Partitions {
         }
         for (partition, config) in &reconfigured {
             partition.set_min_insync_replicas(config.min_insync_replicas);
+        }
+    }
+
+    /// Enables the journal if no node can return to a version that would ignore it after a power loss.
+    pub(super) fn enable_journal(&self, image: &Image) {
+        if image.supports(Feature::Journal) {
+            self.dir.journal().enable();
         }
     }
 

@@ -1,16 +1,20 @@
 //! Closes logs and writes checkpoints. Idle logs are closed (evicted) to keep the number of open logs low, and all logs
 //! are closed at shutdown. Checkpointed recovery points limit how much recovery has to scan after a crash.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use chronik_env::fs::is_resource_exhausted;
-use chronik_protocol::types::PartitionId;
+use chronik_protocol::types::{PartitionId, PartitionKey};
 use parking_lot::RwLock;
 use tracing::{error, warn};
 
 use super::open_partitions::OpenPartitions;
 use super::{ListedOffsets, Partition, Partitions};
 use crate::topics::META;
+
+/// The number of concurrent fsyncs in a checkpoint of the journal. It leaves an fsync thread free for large batches.
+const CHECKPOINT_SYNCS: usize = 3;
 
 /// Guard that, when dropped, clears the mark that a partition's log is being closed. After a panic, the partition is
 /// removed from the map of open partitions, so the next request reopens it.
@@ -29,6 +33,7 @@ impl Partitions {
     /// Flushes all open logs, closes those that have not been used since the previous call, and writes the checkpoint
     /// files. Blocks the calling thread.
     pub(crate) fn checkpoint(&self) {
+        self.checkpoint_journal();
         for partition in self.all_open() {
             if self.is_stopping() {
                 // Shutdown flushes all logs and writes the checkpoints itself.
@@ -47,6 +52,43 @@ impl Partitions {
         }
         self.update_metadata_checkpoint();
         self.write_checkpoints();
+    }
+
+    /// Waits until the journal has a full file for [`Partitions::checkpoint_journal`] to retire.
+    pub(crate) async fn wait_for_full_journal(&self) {
+        while !self.dir.journal().needs_checkpoint() || self.dir.has_failed() || self.is_stopping() {
+            self.group_commit.checkpoint_due.notified().await;
+        }
+    }
+
+    /// Flushes the logs that have batches in the journal, so that its space can be reused. Blocks the calling thread.
+    pub(crate) fn checkpoint_journal(&self) {
+        if let Err(e) = self.dir.journal().checkpoint(|keys| self.flush_journaled(keys)) {
+            self.dir.fail(&format!("cannot reuse a file of the journal: {e}"));
+        }
+        self.group_commit.checkpoint_due.notify_one();
+    }
+
+    /// Flushes the logs of `keys`, a few at a time, and returns whether all of them are flushed.
+    fn flush_journaled(&self, keys: Vec<PartitionKey>) -> bool {
+        let find = |key: &PartitionKey| self.get_if_open(key.topic_id, key.index);
+        let mut running = VecDeque::new();
+        let finish = |(partition, end): (Arc<Partition>, _)| partition.finish_checkpoint(end);
+        for key in &keys {
+            // A log that is not open was flushed when it was closed. The lock waits for a close that is in progress.
+            let Some(partition) = find(key).or_else(|| {
+                let _opening = self.opening.lock();
+                find(key)
+            }) else {
+                continue;
+            };
+            let end = partition.start_checkpoint();
+            running.push_back((partition, end));
+            if self.is_stopping() || running.len() == CHECKPOINT_SYNCS && !running.pop_front().is_some_and(finish) {
+                return false;
+            }
+        }
+        running.into_iter().all(finish) && !self.dir.has_failed()
     }
 
     /// Writes the high watermark checkpoint if the high watermark of a replicated partition has advanced. A partition
@@ -162,7 +204,12 @@ impl Partitions {
             clean &= partition.close();
             self.update_checkpoint(&partition);
         }
-        clean && !self.dir.has_failed()
+        clean &= !self.dir.has_failed();
+        if clean && let Err(e) = self.dir.journal().close() {
+            error!("cannot delete the journal, so the next start replays it: {e}");
+            return false;
+        }
+        clean
     }
 
     /// Updates the in-memory copy of a partition's entries in the checkpoint files, and caches its log size for use

@@ -7,6 +7,7 @@ mod apply_image;
 mod compaction;
 mod eligibility;
 mod eviction;
+mod group_commit;
 mod markers;
 mod open_partitions;
 mod opening;
@@ -45,6 +46,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
 use self::eligibility::Eligibility;
+use self::group_commit::GroupCommit;
 use self::markers::MarkerWriter;
 use self::open_partitions::OpenPartitions;
 use self::readable::{MetaPartition, check_leader_epoch};
@@ -80,6 +82,7 @@ pub(crate) struct Partitions {
     strays: Strays,
     checkpoints: Arc<Checkpoints>,
     files: FileCache,
+    group_commit: Arc<GroupCommit>,
     settings: Arc<LiveSettings>,
     controller: ControllerHandle,
     metrics: Arc<LogMetrics>,
@@ -113,7 +116,9 @@ impl Partitions {
         controller: ControllerHandle,
         pool: BlockPool,
     ) -> Self {
+        let metrics = Arc::<LogMetrics>::default();
         Partitions {
+            group_commit: GroupCommit::new(dir.clone(), metrics.clone()),
             files: FileCache::with_limits(
                 env.disk.clone(),
                 pool,
@@ -131,7 +136,7 @@ impl Partitions {
             checkpoints,
             settings,
             controller,
-            metrics: Arc::default(),
+            metrics,
             open: RwLock::default(),
             opening: Mutex::default(),
             removals: Removals::default(),

@@ -3,7 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
-use chronik_config::TopicConfig;
+use chronik_config::{FlushMode, TopicConfig};
+use chronik_env::fs::is_resource_exhausted;
 use chronik_metadata::Image;
 use chronik_metadata::image::MIN_INSYNC_REPLICAS;
 use chronik_protocol::fault_injection::{Fault, is_injected};
@@ -69,7 +70,7 @@ impl Partitions {
             };
             Log::open_in(&self.files, path.clone(), topic_id, options, checkpointed, start, now_ms)
         };
-        let (log, recovery) = match open() {
+        let (mut log, recovery) = match open() {
             Ok(opened) => opened,
             Err(e) => {
                 let occupant_id = match e {
@@ -86,6 +87,13 @@ impl Partitions {
             }
         };
         report_recovery(topic, key.index, &recovery);
+        self.enable_journal(image);
+        log.attach_journal(self.dir.journal().clone(), key).map_err(|e| {
+            if !is_resource_exhausted(&e) {
+                self.dir.fail(&format!("cannot commit the journal: {e}"));
+            }
+            io(e)
+        })?;
         if log.latest_epoch() > log.options().max_leader_epoch {
             warn!(topic = %topic, partition = %key.index, epoch = %log.latest_epoch(),
                 "the log ends in a leader epoch that is newer than the metadata's. This replica accepts no records \
@@ -109,7 +117,7 @@ impl Partitions {
             high_watermark,
         };
         let (now_ms, checkpoints) = (self.env.clock.monotonic_ms() as i64, self.checkpoints.clone());
-        let partition = Partition::new(params, node_id, now_ms, checkpoints, self.dir.clone(), self.metrics.clone());
+        let partition = Partition::new(params, node_id, now_ms, checkpoints, self.group_commit.clone());
         partition.set_removal_bound(image.removal_bound(key));
         Ok(Some(partition))
     }
@@ -140,6 +148,7 @@ impl Partitions {
             retention_bytes: config.retention_bytes,
             delete: config.cleanup_policy.delete,
             producer_id_expiration_ms,
+            uses_journal: config.flush_mode == FlushMode::Sync,
             ..LogOptions::default()
         }
     }

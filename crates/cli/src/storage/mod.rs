@@ -5,6 +5,7 @@ mod dump;
 pub mod files;
 
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use chronik_env::real::RealDisk;
@@ -152,6 +153,14 @@ fn run_check(args: &Check, output: Output) -> Result<(), CliError> {
         report.add_failure(vec![json!(name)], "the partition does not exist in this data directory");
     }
     drop(progress);
+    let has_journal = |name: &&str| std::fs::metadata(dir.path.join(name)).is_ok_and(|file| file.len() > 0);
+    if chronik_storage::journal::FILE_NAMES.iter().any(has_journal) {
+        let _ = writeln!(
+            std::io::stderr(),
+            "note: the journal was not checked. After a power loss, it can contain acknowledged records that the \
+             segment files lack until the broker has started once."
+        );
+    }
     report.print(output)
 }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use tokio::runtime::{Builder, Handle};
@@ -64,6 +65,7 @@ impl RealTasks {
             (Pool::Blocking, "blocking", BLOCKING_THREADS),
             (Pool::LogIo, "log-io", options.sync_threads.max(BLOCKING_THREADS)),
             (Pool::Metadata, "metadata", 1),
+            (Pool::Journal, "journal", 1),
             (Pool::Sync, "sync", options.sync_threads),
             (Pool::Replication, "replication", options.replication_threads),
             (Pool::Background, "background", options.background_threads),
@@ -138,6 +140,10 @@ impl Tasks for RealTasks {
 
     fn run_on(&self, pool: Pool, job: Job) {
         self.queues.iter().find(|(found, _)| *found == pool).expect("every pool has a queue").1.push(job);
+    }
+
+    fn pause_thread(&self, duration: Duration) {
+        thread::sleep(duration);
     }
 
     fn open_file_limit(&self) -> u64 {

@@ -6,6 +6,7 @@ mod crash;
 mod follower;
 mod formats;
 mod fuzz_regressions;
+mod journal;
 mod lookups;
 mod lost_files;
 mod mutations;

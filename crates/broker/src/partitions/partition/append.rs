@@ -136,7 +136,7 @@ impl State {
     fn can_acknowledge(&self, acks: Acks, end: Offset) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let durable =
-            acks == Acks::None || self.config.flush_mode == FlushMode::Async || self.log.synced_offset() >= end;
+            acks == Acks::None || self.config.flush_mode == FlushMode::Async || self.log.durable_offset() >= end;
         durable && leader.can_acknowledge(acks, end)
     }
 
@@ -275,14 +275,9 @@ impl Partition {
     ) -> Option<oneshot::Receiver<AckResult>> {
         if state.config.flush_mode == FlushMode::Async {
             self.on_flushed(state, end);
-            if state.log.should_sync() {
-                self.schedule_sync(state);
-            }
         }
         let ack = (!state.can_acknowledge(acks, end)).then(|| state.produces.wait(acks, end));
-        if state.needs_sync() {
-            self.schedule_sync(state);
-        }
+        self.make_durable(state);
         ack
     }
 

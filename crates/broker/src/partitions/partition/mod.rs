@@ -40,6 +40,7 @@ use self::sync::SyncState;
 use self::transactions::{MarkerState, first_unstable};
 use crate::directory::{Checkpoints, DataDir};
 use crate::metrics::{LogMetrics, TopicTraffic};
+use crate::partitions::group_commit::GroupCommit;
 use crate::partitions::purgatory::Watches;
 
 pub(crate) use self::append::{Appended, ProduceError, ProducerChecks};
@@ -89,6 +90,7 @@ pub(crate) struct Partition {
     /// The offset of the metadata image with which the log was opened.
     pub(crate) opened_at: Offset,
     dir: Arc<DataDir>,
+    group_commit: Arc<GroupCommit>,
     checkpoints: Arc<Checkpoints>,
     reader: LogReader,
     state: Mutex<State>,
@@ -136,6 +138,8 @@ struct State {
     /// Whether the partition is in the on-disk list of logs that need recovery after a crash.
     is_marked_unclean: bool,
     sync: SyncState,
+    /// Whether the partition is in the queue of the group commit.
+    awaits_commit: bool,
     /// The error that all further appends fail with. It is set when the partition is deleted or closed, or its log
     /// fails.
     rejection: Option<ProduceError>,
@@ -178,9 +182,9 @@ impl Partition {
         node_id: BrokerId,
         now_ms: i64,
         checkpoints: Arc<Checkpoints>,
-        dir: Arc<DataDir>,
-        metrics: Arc<LogMetrics>,
+        group_commit: Arc<GroupCommit>,
     ) -> Self {
+        let (dir, metrics) = (group_commit.dir.clone(), group_commit.metrics.clone());
         let PartitionParams { key, topic, opened_at, mut log, config, metadata, high_watermark } = params;
         let role = Role::new(node_id, metadata, &mut log, high_watermark, &config, now_ms);
         log.advance_high_watermark(role.high_watermark());
@@ -192,6 +196,7 @@ impl Partition {
             metrics,
             topic,
             dir,
+            group_commit,
             checkpoints,
             reader: log.reader(),
             high_watermark: AtomicOffset::new(role.high_watermark()),
@@ -216,6 +221,7 @@ impl Partition {
                 produces: DelayedProduces::default(),
                 is_marked_unclean: false,
                 sync: SyncState::default(),
+                awaits_commit: false,
                 rejection: None,
                 append_times: AppendTimes::default(),
                 cleaner: CleanerState::default(),
@@ -271,7 +277,7 @@ impl Partition {
         } else {
             // The topic may have just switched from `flush.mode=async` to `sync`, so records that are only in the page
             // cache must now be fsynced. If a running fsync does not cover them all, another one follows it.
-            self.schedule_sync(&mut state);
+            self.make_durable(&mut state);
         }
     }
 

@@ -388,21 +388,27 @@ impl Partition {
         }
     }
 
-    /// Starts an fsync of the appended records if the flush settings require one. Does not wait for it.
+    /// Starts an fsync of the segment files if the flush settings require one. Does not wait for it.
     pub(crate) fn start_flush(self: &Arc<Self>) {
         let mut state = self.state.lock();
-        if state.needs_sync() || state.log.should_sync() {
+        if state.needs_flush() || state.log.should_sync() {
             self.schedule_sync(&mut state);
         }
     }
 
-    /// Waits until all appended records are fsynced if `flush.mode` is `sync`. A follower calls this before its next
-    /// fetch. Blocks the calling thread.
-    pub(crate) fn wait_for_flush(self: &Arc<Self>) {
+    /// Waits until all appended records are durable if `flush.mode` is `sync`. A follower calls this before its next
+    /// fetch. It commits the journal on the calling thread, which avoids two thread switches.
+    pub(crate) fn wait_until_durable(self: &Arc<Self>) {
         let mut state = self.state.lock();
-        while state.needs_sync() && !self.dir.has_failed() && state.rejection.is_none() {
-            self.finish_syncs(&mut state);
-            if self.queue_sync(&mut state) {
+        while !self.dir.has_failed() && state.rejection.is_none() {
+            self.complete_commits(&mut state);
+            if !state.awaits_durability() {
+                return;
+            }
+            if state.log.needs_commit() {
+                MutexGuard::unlocked(&mut state, || self.group_commit.commit());
+            } else {
+                self.queue_sync(&mut state);
                 self.finish_syncs(&mut state);
             }
         }

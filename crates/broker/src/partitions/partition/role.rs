@@ -84,7 +84,7 @@ pub(super) fn assignment(metadata: &chronik_metadata::Partition) -> Assignment<'
 pub(super) fn log_state(log: &Log, config: &TopicConfig) -> LogState {
     let end = log.log_end_offset();
     // A failed truncation can leave the other offsets above the log end offset.
-    let flushed = if config.flush_mode == FlushMode::Async { end } else { log.synced_offset().min(end) };
+    let flushed = if config.flush_mode == FlushMode::Async { end } else { log.durable_offset().min(end) };
     LogState { start: log.log_start_offset().min(end), end, flushed, last_epoch: log.latest_epoch() }
 }
 

@@ -1,12 +1,14 @@
-//! Flushes a partition's log with group commit: an append requests an fsync, and all appends that arrive while it runs
-//! share the next one.
+//! Makes a partition's records durable. Small batches wait for a commit of the journal, which all partitions share.
+//! Other batches wait for an fsync of the log, and all appends that arrive while it runs share the next one.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use chronik_config::FlushMode;
+use chronik_env::task::Pool;
 use chronik_protocol::types::Offset;
 use chronik_storage::SyncTicket;
 use parking_lot::MutexGuard;
@@ -16,6 +18,10 @@ use tracing::{error, warn};
 use super::role::Role;
 use super::transactions::first_unstable;
 use super::{Partition, ProduceError, State};
+
+/// How long the journal's thread waits for a partition's lock. Retention and compaction hold that lock during disk I/O,
+/// which must not delay the other partitions.
+const MAX_COMMIT_LOCK_WAIT: Duration = Duration::from_micros(500);
 
 /// The state of a partition's fsync. Only one runs at a time, because the kernel may report a write error to only one
 /// of two concurrent callers.
@@ -43,19 +49,64 @@ impl SyncState {
 }
 
 impl State {
-    /// Returns whether `flush.mode` is `sync` and the log has records that no completed fsync covers.
-    pub(super) fn needs_sync(&self) -> bool {
-        self.config.flush_mode == FlushMode::Sync && self.log.synced_offset() < self.log.log_end_offset()
+    /// Returns whether `flush.mode` is `sync` and the log has records that are not durable.
+    pub(super) fn awaits_durability(&self) -> bool {
+        self.config.flush_mode == FlushMode::Sync && self.log.durable_offset() < self.log.log_end_offset()
+    }
+
+    /// Returns whether `flush.mode` is `sync` and the log has records that the journal cannot make durable.
+    pub(super) fn needs_flush(&self) -> bool {
+        self.config.flush_mode == FlushMode::Sync && self.log.needs_flush()
     }
 }
 
 impl Partition {
+    /// Schedules the journal commit and the fsync that the appended records need. If the data directory has failed,
+    /// fails the waiting produce requests instead.
+    pub(super) fn make_durable(self: &Arc<Self>, state: &mut State) {
+        if state.needs_flush() || state.log.should_sync() {
+            self.schedule_sync(state);
+        }
+        if state.log.needs_commit() && !std::mem::replace(&mut state.awaits_commit, true) {
+            self.group_commit.request(self.clone());
+        }
+    }
+
+    /// Handles the end of the commit that [`Partition::make_durable`] requested.
+    pub(in crate::partitions) fn on_commit(self: &Arc<Self>) {
+        match self.state.try_lock_for(MAX_COMMIT_LOCK_WAIT) {
+            Some(mut state) => self.apply_commit(&mut state),
+            None => {
+                let partition = self.clone();
+                let apply = move || partition.apply_commit(&mut partition.state.lock());
+                self.dir.tasks().run_on(Pool::Sync, Box::new(apply));
+            }
+        }
+    }
+
+    fn apply_commit(self: &Arc<Self>, state: &mut State) {
+        state.awaits_commit = false;
+        if self.dir.has_failed() {
+            return state.produces.fail_all(&ProduceError::DirectoryFailed);
+        }
+        self.complete_commits(state);
+        if state.awaits_durability() && !state.log.is_failed() {
+            self.make_durable(state);
+        }
+    }
+
+    /// Acknowledges the records that journal commits have made durable.
+    pub(super) fn complete_commits(&self, state: &mut State) {
+        state.log.complete_commits();
+        self.on_flushed(state, state.log.durable_offset());
+    }
+
     /// Schedules an fsync of the log. If one is already queued or running, it schedules the next one itself when it
     /// finishes. If the data directory has failed, fails the waiting produce requests instead.
     pub(super) fn schedule_sync(self: &Arc<Self>, state: &mut State) {
         if self.queue_sync(state) {
             let partition = self.clone();
-            self.dir.run_sync(Box::new(move || partition.run_queued_sync()));
+            self.dir.tasks().run_on(Pool::Sync, Box::new(move || partition.run_queued_sync()));
         } else if self.dir.has_failed() {
             // The data directory is checked for failure after the attempt to queue the fsync, because it can fail at
             // any time. Otherwise a produce request could wait for an fsync that never runs.
@@ -82,7 +133,7 @@ impl Partition {
         let mut state = self.state.lock();
         if let Some(ticket) = state.sync.take_queued() {
             self.run_sync(&mut state, &ticket);
-            if state.needs_sync() {
+            if state.needs_flush() {
                 self.schedule_sync(&mut state);
             }
         }
@@ -93,8 +144,9 @@ impl Partition {
         let started_at = Instant::now();
         // A panic is caught so that the partition's fsync is not marked as running forever.
         let run = || catch_unwind(AssertUnwindSafe(|| ticket.run()));
-        // With `flush.mode=async`, an fsync can cover a whole segment, so its duration says little about the disk.
-        let is_timed = state.config.flush_mode == FlushMode::Sync;
+        // An fsync that no acknowledgment waits for can cover a whole segment, so its duration says little about the
+        // disk.
+        let is_timed = state.needs_flush();
         let run = || if is_timed { self.dir.time_sync(run) } else { run() };
         let result = MutexGuard::unlocked(state, run).unwrap_or_else(|_| Err(io::Error::other("the fsync panicked")));
         self.metrics.record_sync(started_at.elapsed());
@@ -105,7 +157,8 @@ impl Partition {
             Ok(()) if self.dir.has_failed() => state.produces.fail_all(&ProduceError::DirectoryFailed),
             Ok(()) => {
                 state.log.complete_sync(ticket);
-                self.on_flushed(state, ticket.end_offset());
+                let durable = state.log.durable_offset();
+                self.on_flushed(state, durable);
             }
             // The error is ignored because the files of a deleted topic may already be removed.
             Err(_) if matches!(state.rejection, Some(ProduceError::Deleted)) => {}
@@ -188,7 +241,7 @@ impl Partition {
         }
         // The lock excludes a truncation and the deletion of the partition, which both change the entry.
         let state = self.state.lock();
-        let high_watermark = state.role.high_watermark().min(state.log.synced_offset());
+        let high_watermark = state.role.high_watermark().min(state.log.durable_offset());
         let is_raised = high_watermark > checkpointed && state.rejection.is_none() && state.log.has_files();
         if is_raised {
             self.checkpoints.set_high_watermark(topic, index, high_watermark);
@@ -207,6 +260,30 @@ impl Partition {
         self.queue_sync(&mut state);
         drop(state);
         self.run_queued_sync();
+    }
+
+    /// Schedules an fsync for a checkpoint of the journal, and returns the offset that it must reach.
+    pub(in crate::partitions) fn start_checkpoint(self: &Arc<Self>) -> Offset {
+        let mut state = self.state.lock();
+        self.schedule_sync(&mut state);
+        state.log.log_end_offset()
+    }
+
+    /// Blocks until the segment files are flushed up to `end`, and returns `false` if that fails. A deleted partition
+    /// needs no flush.
+    pub(in crate::partitions) fn finish_checkpoint(self: &Arc<Self>, end: Offset) -> bool {
+        let mut state = self.state.lock();
+        // A truncation flushes the log before it lowers the log end offset.
+        while state.log.synced_offset() < end.min(state.log.log_end_offset()) {
+            self.queue_sync(&mut state);
+            if !self.finish_sync(&mut state) {
+                return matches!(state.rejection, Some(ProduceError::Deleted));
+            }
+        }
+        if state.needs_flush() {
+            self.schedule_sync(&mut state);
+        }
+        true
     }
 
     /// Rejects further appends, flushes the log and closes it. Returns whether all data is durable. If closing fails
@@ -234,12 +311,17 @@ impl Partition {
 
     /// Waits until no fsync is queued or running. A queued fsync is run on the calling thread.
     pub(super) fn finish_syncs(&self, state: &mut MutexGuard<'_, State>) {
-        while !matches!(state.sync, SyncState::Idle) {
-            match state.sync.take_queued() {
-                Some(ticket) => self.run_sync(state, &ticket),
-                None => self.sync_finished.wait(state),
-            }
+        while self.finish_sync(state) {}
+    }
+
+    /// Runs the queued fsync or waits for the running one. Returns `false` if there is neither.
+    fn finish_sync(&self, state: &mut MutexGuard<'_, State>) -> bool {
+        match state.sync.take_queued() {
+            Some(ticket) => self.run_sync(state, &ticket),
+            None if matches!(state.sync, SyncState::Idle) => return false,
+            None => self.sync_finished.wait(state),
         }
+        true
     }
 
     fn flush_for_close(self: &Arc<Self>, state: &mut MutexGuard<'_, State>) -> bool {
@@ -266,9 +348,7 @@ impl Partition {
                     "cannot close the partition's log (for example, when unloading an idle partition); the log stays \
                      open and usable. Check free disk space and the open file limit: {e}");
                 // The log stays open, and produce requests may still be waiting for an fsync.
-                if state.needs_sync() {
-                    self.schedule_sync(state);
-                }
+                self.make_durable(state);
                 false
             }
         }

@@ -104,7 +104,7 @@ impl Fixture {
             metadata: &metadata,
             high_watermark: Offset(0),
         };
-        let partition = Partition::new(params, BrokerId(1), 0, checkpoints, dir, Arc::default());
+        let partition = Partition::new(params, BrokerId(1), 0, checkpoints, GroupCommit::new(dir, Arc::default()));
         Fixture { partition: Arc::new(partition), syncs, disk }
     }
 
@@ -131,8 +131,7 @@ impl Fixture {
             metadata,
             high_watermark: Offset(3),
         };
-        let partition =
-            Partition::new(params, BrokerId(1), 0, old.checkpoints.clone(), old.dir.clone(), Arc::default());
+        let partition = Partition::new(params, BrokerId(1), 0, old.checkpoints.clone(), old.group_commit.clone());
         Fixture { partition: Arc::new(partition), syncs, disk }
     }
 

@@ -16,7 +16,7 @@ use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, Partit
 use chronik_replication::{EpochEnd, FetchPosition, FetchReply, LeaderOffsets};
 use tokio::time::Instant;
 
-use super::FollowerAssignment;
+use super::{FollowedPartitions, FollowerAssignment};
 use crate::partitions::{LeaderResponse, NextFetch, Partition, ReplicationThrottle, batch_headers};
 
 /// Backoff for a partition that cannot be fetched right now, for example because the leader has not yet learned that it
@@ -45,6 +45,9 @@ pub(super) struct ReplicaFetchSession {
     id: i32,
     epoch: i32,
     partitions: BTreeMap<PartitionKey, SessionPartition>,
+    /// The last assignment, if all of its replicas are in sync. Applying it again changes nothing, and would cost time
+    /// for each partition in every fetch.
+    in_sync_assignment: FollowedPartitions,
     /// Partitions whose fetch position may have changed since the last request.
     due: BTreeSet<PartitionKey>,
     /// Partitions to remove from the leader's session with the next request.
@@ -53,14 +56,19 @@ pub(super) struct ReplicaFetchSession {
 
 impl ReplicaFetchSession {
     /// Replaces the set of partitions in the session.
-    pub(super) fn set_assignment(&mut self, followed: &BTreeMap<PartitionKey, FollowerAssignment>) {
+    pub(super) fn set_assignment(&mut self, followed: &FollowedPartitions) {
+        if Arc::ptr_eq(&self.in_sync_assignment, followed) {
+            return;
+        }
+        let is_in_sync = followed.values().all(|assignment| assignment.in_sync);
+        self.in_sync_assignment = if is_in_sync { followed.clone() } else { FollowedPartitions::default() };
         let removed: Vec<_> = self.partitions.keys().filter(|key| !followed.contains_key(key)).copied().collect();
         for key in removed {
             self.partitions.remove(&key);
             self.due.remove(&key);
             self.forgotten.insert(key);
         }
-        for (key, assignment) in followed {
+        for (key, assignment) in followed.iter() {
             let new = || SessionPartition {
                 assignment: *assignment,
                 log: None,
@@ -248,7 +256,7 @@ impl ReplicaFetchSession {
         }
         // All flushes are started before any is awaited, so that they run concurrently on the fsync threads.
         appended.iter().for_each(Partition::start_flush);
-        appended.iter().for_each(Partition::wait_for_flush);
+        appended.iter().for_each(Partition::wait_until_durable);
         // Session ID 0 means that the leader did not create a session, so the next request must be a full fetch too.
         if needs_reset || is_new && self.id == 0 {
             self.reset();
@@ -307,8 +315,9 @@ mod tests {
                 .partitions
                 .get_leader(image.topic("t").expect("the topic exists"), PartitionId(0))
                 .expect("this broker leads the partition");
-            let assignment =
-                |epoch| BTreeMap::from([(log.key, FollowerAssignment { epoch, in_sync: true, is_complete: true })]);
+            let assignment = |epoch| {
+                Arc::new(BTreeMap::from([(log.key, FollowerAssignment { epoch, in_sync: true, is_complete: true })]))
+            };
             let mut session = ReplicaFetchSession::default();
             session.set_assignment(&assignment(LeaderEpoch(0)));
             session.open_logs(|_| Some(log.clone()));

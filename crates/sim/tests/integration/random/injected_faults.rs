@@ -15,6 +15,7 @@ fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
     let corrupts = plan.kinds.contains(&FaultKind::CorruptFiles);
     match fault {
         Fault::ProducersUnknownToNewLeader => (plan.nodes > 1, &["D5"]),
+        Fault::AcknowledgedBeforeSynced => (plan.nodes == 1, &["D"]),
         Fault::DeletedTopicLogReused => (has(Workload::RecreatedTopic), &["D"]),
         Fault::ElectionIgnoresLogs | Fault::IncompleteReplicaLeads => (corrupts, &["D"]),
         Fault::ReplicaLossUnnoticed | Fault::LocalLogStartTrusted => (corrupts, &["D"]),

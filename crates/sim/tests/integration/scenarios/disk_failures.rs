@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::scenarios::client::{Client, disk, numbered, read_back, unclean_count};
 use chronik_env::fs::Disk;
-use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule};
+use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, SimDisk};
 use chronik_sim::standalone::simulate;
 
 const KAFKA_STORAGE_ERROR: i16 = 56;
@@ -20,6 +20,46 @@ fn fail(call: DiskCall, failure: Failure) -> FaultRule {
     FaultRule { call, path_contains: LOG_OF_T.into(), after: 0, times: 1, failure }
 }
 
+fn fail_journal(call: DiskCall, failure: Failure) -> FaultRule {
+    FaultRule { path_contains: ".journal".into(), ..fail(call, failure) }
+}
+
+#[test]
+fn journal_restores_acked_records_after_a_failed_fsync_of_their_segment() {
+    for seed in 0..8 {
+        let disk = SimDisk::new(seed);
+        let disk_handle = disk.clone();
+        simulate(&disk, &[], async move |broker| {
+            let mut client = Client::connect(&broker).await;
+            client.create("t", &[]).await;
+            client.produce_all("t", &numbered("first", 0..1)).await;
+            disk_handle.inject_fault(fail(DiskCall::SyncData, Failure::Eio));
+            client.produce_all("t", &numbered("first", 1..5)).await;
+            // The periodic checkpoint flushes the segment during this time.
+            tokio::time::sleep(EVICTION_WAIT).await;
+            assert_eq!(client.produce("t", -1, "late").await.0, KAFKA_STORAGE_ERROR);
+        });
+        disk.crash(CrashMode::Process);
+        assert_eq!(read_back(&disk, "t"), numbered("first", 0..5));
+        disk.crash(CrashMode::KeepNone);
+        assert_eq!(read_back(&disk, "t"), numbered("first", 0..5));
+    }
+}
+
+#[test]
+fn records_are_flushed_in_their_segment_if_the_journal_has_no_space() {
+    let disk = disk();
+    let disk_handle = disk.clone();
+    let image = simulate(&disk, &[], async move |broker| {
+        let mut client = Client::connect(&broker).await;
+        client.create("t", &[]).await;
+        disk_handle.inject_fault(FaultRule { after: 2, ..fail_journal(DiskCall::Write, Failure::NoSpace) });
+        client.produce_all("t", &numbered("value", 0..10)).await;
+        disk_handle.image(CrashMode::KeepNone, 1)
+    });
+    assert_eq!(read_back(&image, "t"), numbered("value", 0..10));
+}
+
 #[test]
 fn failed_fsync_stops_acks_and_loses_no_acked_records() {
     let disk = disk();
@@ -28,7 +68,7 @@ fn failed_fsync_stops_acks_and_loses_no_acked_records() {
         let mut client = Client::connect(&broker).await;
         client.create("t", &[]).await;
         client.produce_all("t", &numbered("kept", 0..5)).await;
-        disk_handle.inject_fault(fail(DiskCall::SyncData, Failure::Eio));
+        disk_handle.inject_fault(fail_journal(DiskCall::SyncData, Failure::Eio));
         assert_eq!(client.produce("t", -1, "doubtful").await.0, KAFKA_STORAGE_ERROR);
         for acks in [-1, 1] {
             assert_eq!(client.produce("t", acks, "late").await.0, KAFKA_STORAGE_ERROR);
@@ -114,7 +154,7 @@ fn idle_partition_in_failed_log_dir_exposes_no_unflushed_records() {
         let mut client = Client::connect(&broker).await;
         client.create("t", &[]).await;
         client.produce_all("t", &numbered("kept", 0..5)).await;
-        disk_handle.inject_fault(fail(DiskCall::SyncData, Failure::Eio));
+        disk_handle.inject_fault(fail_journal(DiskCall::SyncData, Failure::Eio));
         assert_eq!(client.produce("t", -1, "doubtful").await.0, KAFKA_STORAGE_ERROR);
         tokio::time::sleep(EVICTION_WAIT).await;
         assert_eq!(client.read_all("t").await, numbered("kept", 0..5));

@@ -150,7 +150,8 @@ fn stalled_partition_syncs_do_not_delay_metadata_changes() {
         }
         let syncs = disk_handle.block_calls(DiskCall::SyncData, "/data/busy-");
         for topic in &topics {
-            client.produce_unacknowledged(topic, "second").await;
+            // The batch is too large for the journal, so it needs an fsync of its segment.
+            client.produce_unacknowledged(topic, &"x".repeat(200_000)).await;
         }
         threads::until("the fsync threads are blocked", || syncs.blocked_calls() >= 4).await;
         client.create("other", &[]).await;

@@ -258,7 +258,8 @@ fn recovery_distrusts_page_cache_after_failed_fsync() {
             assert_eq!(client.produce("t", -1, "first").await, (0, 0));
             let (call, path_contains) = (DiskCall::SyncData, "/data/t-0/".to_owned());
             failing.inject_fault(FaultRule { call, path_contains, after: 0, times: 1, failure: Failure::Eio });
-            assert!(client.try_produce("t", -1, "unflushed").await.is_none_or(|(error, _)| error != 0));
+            // The batch is too large for the journal, so it waits for the fsync of its segment.
+            assert!(client.try_produce("t", -1, &"x".repeat(200_000)).await.is_none_or(|(error, _)| error != 0));
         });
         disk.crash(CrashMode::Process);
         let served = simulate(&disk, &[], async |broker| {

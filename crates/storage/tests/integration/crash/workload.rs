@@ -33,6 +33,7 @@ pub fn log_dir() -> PathBuf {
 /// Returns options with small segments, so that rolls and retention happen often.
 pub fn options(seed: u64) -> LogOptions {
     LogOptions {
+        uses_journal: false,
         oversized_batch_bytes: 0,
         replica: None,
         max_leader_epoch: LeaderEpoch::MAX,

@@ -1,0 +1,364 @@
+//! The write-ahead journal that all logs of a data directory share (decision 0064).
+//!
+//! A log writes a small batch to its segment file as usual, and also *stages* a copy here. [`Journal::commit`] makes
+//! the staged batches of all logs durable with one fsync. Only the replay after a crash reads the journal.
+//!
+//! The journal alternates between two files. When the active one is large, it is *sealed*, and the other one takes its
+//! place. [`Journal::checkpoint`] has the logs flushed and then *retires* the sealed file for reuse. If the journal
+//! cannot take a batch, the log must be flushed instead, so a full journal is slow but never blocks a writer.
+
+mod file;
+mod format;
+mod log;
+mod replay;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use chronik_env::fs::{Disk, is_resource_exhausted};
+use chronik_env::random::Random;
+use chronik_protocol::types::PartitionKey;
+use parking_lot::{Condvar, Mutex, MutexGuard};
+
+use self::file::JournalFile;
+use self::format::{Generation, Predecessor};
+pub(crate) use self::log::JournaledBatches;
+use crate::sync::remove_if_exists;
+
+/// The names of the journal's files in the data directory.
+pub const FILE_NAMES: [&str; 2] = ["0.journal", "1.journal"];
+/// The default size in bytes at which the active file is sealed.
+pub const DEFAULT_CHECKPOINT_BYTES: u64 = 16 << 20;
+/// The size in bytes at which the active file accepts no more batches. It is reached only if checkpoints are slow.
+const MAX_FILE_BYTES: u64 = 64 << 20;
+/// The number of staged bytes at which the journal accepts no more batches until the next commit starts.
+const MAX_STAGED_BYTES: usize = 8 << 20;
+/// The capacity in bytes that a buffer for staged entries keeps, however little of it is used.
+const RETAINED_BUFFER_BYTES: usize = 256 << 10;
+
+/// The journal of one data directory.
+pub struct Journal {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    random: Random,
+    checkpoint_bytes: u64,
+    state: Mutex<State>,
+    /// Condition variable that is signaled when a commit ends.
+    committed: Condvar,
+}
+
+/// The result of one commit, which is unset until it ends. It is `true` if the entries are durable.
+type Commit = OnceLock<bool>;
+
+struct State {
+    status: Status,
+    /// The encoded entries for the next commit.
+    staged: Vec<u8>,
+    /// The logs that have batches in `staged`.
+    staged_logs: Vec<(Arc<str>, PartitionKey)>,
+    next_commit: Arc<Commit>,
+    /// The commit that is being written.
+    running_commit: Option<Arc<Commit>>,
+    /// An empty buffer that replaces `staged` when a commit starts.
+    spare_buffer: Vec<u8>,
+    generation: Generation,
+    /// The file of the current generation, or `None` while a commit uses it.
+    active: Option<JournalFile>,
+    /// The size of the current generation in bytes, including a commit that is being written.
+    active_bytes: u64,
+    /// Whether a checkpoint could not seal the active file, because a commit was using it.
+    is_seal_requested: bool,
+    /// The other file, which is either sealed or retired. It is `None` while a checkpoint uses it.
+    standby: Option<JournalFile>,
+    /// The logs that may have entries on disk, by directory name, with the last generation that contains one.
+    logs: BTreeMap<Arc<str>, (PartitionKey, u64)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Status {
+    /// [`Journal::enable`] has not been called.
+    Disabled,
+    Writable,
+    /// A commit lacked disk space or file descriptors. No batches are accepted until the next checkpoint ends.
+    Exhausted,
+    /// An I/O error has left the files in an unknown state.
+    Failed,
+    /// [`Journal::close`] has been called.
+    Closed,
+}
+
+impl Journal {
+    /// Replays the journal that a crash has left in the data directory `dir`, and returns an empty, disabled journal.
+    /// Call this before any log is opened. The active file is sealed at `checkpoint_bytes`.
+    ///
+    /// # Errors
+    ///
+    /// Returns an I/O error, with the path in its message, if the journal or a log in it cannot be read or written.
+    /// The journal is then kept for the next attempt.
+    pub fn open(disk: Arc<dyn Disk>, dir: &Path, random: Random, checkpoint_bytes: u64) -> io::Result<Journal> {
+        replay::replay(&*disk, dir)?;
+        let [active, standby] = FILE_NAMES.map(|name| Some(JournalFile::new(dir.join(name))));
+        let state = State {
+            status: Status::Disabled,
+            staged: Vec::new(),
+            staged_logs: Vec::new(),
+            next_commit: Arc::default(),
+            running_commit: None,
+            spare_buffer: Vec::new(),
+            generation: Generation { number: 0, salt: random.next_u64() },
+            active,
+            active_bytes: 0,
+            is_seal_requested: false,
+            standby,
+            logs: BTreeMap::new(),
+        };
+        let (state, committed) = (Mutex::new(state), Condvar::new());
+        Ok(Journal { disk, dir: dir.to_owned(), random, checkpoint_bytes, state, committed })
+    }
+
+    /// Makes the journal accept batches. Call this only if every version that may open the data directory replays it.
+    pub fn enable(&self) {
+        let mut state = self.state.lock();
+        if state.status == Status::Disabled {
+            state.status = Status::Writable;
+        }
+    }
+
+    /// Stages a batch of a log, and returns the commit that will write it. Returns `None` if the journal does not
+    /// accept it. `last_commit` is the commit of the log's previous batch.
+    fn stage(
+        &self,
+        (name, key): (&Arc<str>, PartitionKey),
+        follows: Predecessor,
+        batch: [&[u8]; 2],
+        last_commit: Option<&Arc<Commit>>,
+    ) -> Option<Arc<Commit>> {
+        let mut state = self.state.lock();
+        if state.status != Status::Writable
+            || state.staged.len() >= MAX_STAGED_BYTES
+            || state.active_bytes >= MAX_FILE_BYTES
+        {
+            return None;
+        }
+        format::put_batch(&mut state.staged, name, follows, batch);
+        if last_commit.is_none_or(|last| !Arc::ptr_eq(last, &state.next_commit)) {
+            state.staged_logs.push((name.clone(), key));
+        }
+        Some(state.next_commit.clone())
+    }
+
+    /// Durably marks all entries for the partition directory `name` as obsolete. Performs no I/O if there are none.
+    fn revoke(&self, name: &str) -> io::Result<()> {
+        let mut state = self.state.lock();
+        if !state.logs.contains_key(name) && state.staged_logs.iter().all(|(staged, _)| **staged != *name) {
+            return Ok(());
+        }
+        if !state.is_open() {
+            return Err(io::Error::other("the journal has failed or is closed"));
+        }
+        format::put_revocation(&mut state.staged, name);
+        let commit = state.next_commit.clone();
+        if !self.finish(&mut state, &commit, |write| write())? {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        state.logs.remove(name);
+        Ok(())
+    }
+
+    /// Returns whether entries are waiting for a commit that has not started.
+    pub fn has_staged(&self) -> bool {
+        !self.state.lock().staged.is_empty()
+    }
+
+    /// Blocks until all batches that were staged before the call have been committed. Afterward, call
+    /// [`crate::Log::complete_commits`] on their logs. If the disk is full or the open file limit is reached, the
+    /// commit is dropped without an error, and those logs need a flush instead.
+    ///
+    /// Concurrent callers share commits. If this caller has to write one, `run` receives a function that it must call
+    /// once. That function writes and flushes everything that is staged by then.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if a write or fsync fails. The journal cannot be used afterward.
+    pub fn commit(&self, run: impl FnOnce(&mut dyn FnMut())) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let commit = if state.staged.is_empty() { state.running_commit.as_ref() } else { Some(&state.next_commit) };
+        commit.cloned().map_or(Ok(()), |commit| self.finish(&mut state, &commit, run).map(drop))
+    }
+
+    /// Waits for `commit` or writes it, and returns whether it is durable.
+    fn finish(
+        &self,
+        state: &mut MutexGuard<'_, State>,
+        commit: &Arc<Commit>,
+        run: impl FnOnce(&mut dyn FnMut()),
+    ) -> io::Result<bool> {
+        while commit.get().is_none() && state.active.is_none() {
+            self.committed.wait(state);
+        }
+        if commit.get().is_none()
+            && state.is_open()
+            && let Some(mut file) = state.active.take()
+        {
+            let mut written = Err(io::Error::other("internal error: the commit was not written"));
+            MutexGuard::unlocked(state, || run(&mut || written = self.write_staged(&mut file)));
+            (state.active_bytes, state.running_commit) = (file.used_bytes, None);
+            state.active = Some(file);
+            _ = commit.set(written.is_ok());
+            self.committed.notify_all();
+            if let Err(error) = written {
+                if !is_resource_exhausted(&error) {
+                    state.status = Status::Failed;
+                    return Err(error);
+                }
+                if state.is_open() {
+                    state.status = Status::Exhausted;
+                }
+            }
+            if state.status == Status::Exhausted
+                || state.is_seal_requested
+                || state.active_bytes >= self.checkpoint_bytes
+            {
+                self.seal(state);
+            }
+        }
+        match commit.get() {
+            Some(true) => Ok(true),
+            _ if state.status == Status::Failed => Err(io::Error::other("an earlier write to the journal has failed")),
+            _ => Ok(false),
+        }
+    }
+
+    /// Writes the staged entries to `file` as one block, and flushes it.
+    fn write_staged(&self, file: &mut JournalFile) -> io::Result<()> {
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
+        let mut entries = std::mem::replace(&mut state.staged, std::mem::take(&mut state.spare_buffer));
+        let generation = state.generation;
+        state.logs.extend(state.staged_logs.drain(..).map(|(name, key)| (name, (key, generation.number))));
+        state.running_commit = Some(std::mem::take(&mut state.next_commit));
+        state.active_bytes += entries.len() as u64;
+        drop(guard);
+        let written = file.append(&*self.disk, generation, &entries);
+        let needed_capacity = RETAINED_BUFFER_BYTES.max(4 * entries.len());
+        entries.clear();
+        entries.shrink_to(needed_capacity);
+        self.state.lock().spare_buffer = entries;
+        written
+    }
+
+    /// Starts a new generation in the other file, unless either file is in use or the active one is empty.
+    fn seal(&self, state: &mut State) {
+        if let (Some(active), Some(standby)) = (&mut state.active, &mut state.standby)
+            && active.is_written
+            && !standby.is_written
+        {
+            std::mem::swap(active, standby);
+            state.generation = Generation { number: state.generation.number + 1, salt: self.random.next_u64() };
+            (state.active_bytes, state.is_seal_requested) = (0, false);
+        }
+    }
+
+    /// Returns whether a sealed file is waiting for [`Journal::checkpoint`].
+    pub fn needs_checkpoint(&self) -> bool {
+        let state = self.state.lock();
+        state.is_open() && state.standby.as_ref().is_some_and(|standby| standby.is_written)
+    }
+
+    /// Retires the sealed file, after sealing the active one if there is none. If a commit is running, it seals the file
+    /// when it ends. If the journal has had no commit since the previous call, releases its disk space and memory
+    /// instead. Does nothing during another checkpoint.
+    ///
+    /// `flush` receives the logs that have entries. It must flush everything that was appended to them before it was
+    /// called, and return whether that succeeded.
+    ///
+    /// # Errors
+    ///
+    /// Returns an I/O error if the file cannot be retired. The journal cannot be used afterward.
+    pub fn checkpoint(&self, flush: impl FnOnce(Vec<PartitionKey>) -> bool) -> io::Result<()> {
+        let mut state = self.state.lock();
+        if !state.is_open() {
+            return Ok(());
+        }
+        self.seal(&mut state);
+        if state.active.is_none() && state.standby.as_ref().is_some_and(|standby| !standby.is_written) {
+            state.is_seal_requested = true;
+            return Ok(());
+        }
+        let Some(mut file) = state.standby.take() else { return Ok(()) };
+        let (keeps_space, generation) = (file.is_written && state.status == Status::Writable, state.generation.number);
+        let logs = state.logs.values().filter(|_| file.is_written).map(|(key, _)| *key).collect();
+        let retired = MutexGuard::unlocked(&mut state, || match file.is_written {
+            true if flush(logs) => file.retire(keeps_space),
+            false if file.has_space() => file.retire(false),
+            _ => Ok(()),
+        });
+        let is_retired = !file.is_written;
+        state.standby = Some(file);
+        if retired.is_err() {
+            state.status = Status::Failed;
+        } else if is_retired {
+            state.logs.retain(|_, (_, last_generation)| *last_generation >= generation);
+            if state.status == Status::Exhausted {
+                state.status = Status::Writable;
+            }
+            if !keeps_space {
+                state.release_unused();
+            }
+            // A file that has reached its maximum size gets no more commits that would seal it.
+            if state.active_bytes >= self.checkpoint_bytes {
+                self.seal(&mut state);
+            }
+        }
+        retired
+    }
+
+    /// Deletes the journal's files. All logs must be flushed and must accept no more appends.
+    ///
+    /// # Errors
+    ///
+    /// Returns an I/O error if a file cannot be deleted. The next [`Journal::open`] then replays it, which is harmless.
+    pub fn close(&self) -> io::Result<()> {
+        let mut state = self.state.lock();
+        while state.active.is_none() {
+            self.committed.wait(&mut state);
+        }
+        if std::mem::replace(&mut state.status, Status::Closed) == Status::Disabled {
+            return Ok(());
+        }
+        let mut paths = FILE_NAMES.map(|name| self.dir.join(name));
+        paths.sort_by_key(|path| state.active.as_ref().is_some_and(|active| active.path == *path));
+        remove_files(&*self.disk, &self.dir, paths.iter().map(PathBuf::as_path))
+    }
+}
+
+impl State {
+    fn is_open(&self) -> bool {
+        matches!(self.status, Status::Writable | Status::Exhausted)
+    }
+
+    /// Frees the buffers of an idle journal, and exchanges its files so that the next checkpoint shrinks the other one.
+    fn release_unused(&mut self) {
+        self.spare_buffer = Vec::new();
+        self.staged.shrink_to_fit();
+        if let (Some(active), Some(standby)) = (&mut self.active, &mut self.standby)
+            && !active.is_written
+        {
+            std::mem::swap(active, standby);
+        }
+    }
+}
+
+/// Durably deletes journal files in the given order. The older generation must come first, because the newer one can
+/// revoke its entries.
+fn remove_files<'a>(disk: &dyn Disk, dir: &Path, paths: impl Iterator<Item = &'a Path>) -> io::Result<()> {
+    for path in paths {
+        if disk.exists(path)? {
+            remove_if_exists(disk, path)?;
+            disk.sync_dir(dir)?;
+        }
+    }
+    Ok(())
+}

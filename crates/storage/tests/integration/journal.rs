@@ -1,0 +1,326 @@
+//! Tests of the write-ahead journal that several logs share.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use chronik_env::fs::{Disk, OpenMode, read_file, replace_file};
+use chronik_env::random::Random;
+use chronik_env::sim_disk::{CrashMode, SimDisk};
+use chronik_protocol::batch::Compression;
+use chronik_protocol::types::{Offset, PartitionId, PartitionKey};
+use chronik_storage::journal::{FILE_NAMES, Journal};
+use chronik_storage::{CheckpointedOffsets, LastShutdown, Log};
+
+use crate::common::*;
+
+const LOGS: usize = 3;
+const PAGE_BYTES: usize = 4096;
+/// The size at which a journal file is sealed: its header and four small blocks.
+const CHECKPOINT_BYTES: u64 = 6 * PAGE_BYTES as u64;
+
+type Batches = Vec<Vec<u8>>;
+
+/// A data directory with a journal and [`LOGS`] open logs.
+struct Directory {
+    disk: SimDisk,
+    journal: Arc<Journal>,
+    logs: Vec<Log>,
+    /// The number of batches that were appended, which makes each of them unique.
+    appended: i64,
+}
+
+fn data_path(name: &str) -> PathBuf {
+    Path::new("/data").join(name)
+}
+
+fn open_journal(disk: &SimDisk) -> Journal {
+    Journal::open(Arc::new(disk.clone()), Path::new("/data"), Random::from_seed(1), CHECKPOINT_BYTES)
+        .expect("replay the journal")
+}
+
+fn open_log(disk: &SimDisk, journal: &Arc<Journal>, index: usize) -> Log {
+    let (path, checkpointed) = (data_path(&format!("t-{index}")), CheckpointedOffsets::default());
+    let (mut log, _) = Log::open_in(&files(disk), path, TOPIC_ID, options(), checkpointed, LastShutdown::Unclean, NOW)
+        .expect("open the log");
+    let key = PartitionKey { topic_id: TOPIC_ID, index: PartitionId(index as i32) };
+    log.attach_journal(journal.clone(), key).expect("attach the journal");
+    log
+}
+
+impl Directory {
+    fn open(disk: SimDisk) -> Self {
+        let journal = Arc::new(open_journal(&disk));
+        journal.enable();
+        Directory {
+            logs: (0..LOGS).map(|index| open_log(&disk, &journal, index)).collect(),
+            disk,
+            journal,
+            appended: 0,
+        }
+    }
+
+    /// Returns a directory in which each log has one flushed batch, so that its next batch can be journaled.
+    fn started() -> Self {
+        let mut directory = Directory::open(disk());
+        (0..LOGS).for_each(|index| drop(directory.append(index, 10)));
+        directory.logs.iter_mut().for_each(sync);
+        directory
+    }
+
+    fn append(&mut self, index: usize, value_len: usize) -> Vec<u8> {
+        self.appended += 1;
+        let batch = batch(self.logs[index].log_end_offset(), Compression::None, &[NOW + self.appended], value_len);
+        append_bytes(&mut self.logs[index], &batch);
+        batch.to_vec()
+    }
+
+    fn commit(&mut self) {
+        self.journal.commit(|write| write()).expect("commit the journal");
+        self.logs.iter_mut().for_each(Log::complete_commits);
+    }
+
+    fn checkpoint(&mut self) {
+        let flush = |keys: Vec<PartitionKey>| {
+            keys.iter().for_each(|key| sync(&mut self.logs[key.index.0 as usize]));
+            true
+        };
+        self.journal.checkpoint(flush).expect("checkpoint the journal");
+    }
+
+    fn contents(&self) -> Vec<Batches> {
+        self.logs.iter().map(read_all).collect()
+    }
+
+    fn after(&self, crash: CrashMode) -> Vec<Batches> {
+        Directory::open(self.disk.image(crash, 1)).contents()
+    }
+
+    fn durable_offsets(&self) -> Vec<i64> {
+        self.logs.iter().map(|log| log.durable_offset().0).collect()
+    }
+
+    fn file(&self, name: &str) -> Vec<u8> {
+        read_file(&self.disk, &data_path(name), u64::MAX).expect("read the file").unwrap_or_default()
+    }
+
+    fn overwrite(&self, name: &str, position: usize, bytes: &[u8]) {
+        let file = self.disk.open(&data_path(name), OpenMode::ReadWrite).expect("open the file");
+        file.write_all_at(&[bytes], position as u64).and_then(|()| file.sync_data()).expect("write the file");
+    }
+}
+
+/// The state of the logs after an operation of the random workload.
+struct Step {
+    boundary: usize,
+    contents: Vec<Batches>,
+    durable: Vec<Batches>,
+}
+
+fn run_workload(seed: u64) -> (SimDisk, Vec<Step>) {
+    let (mut rng, mut directory, mut steps) = (Rng(seed), Directory::started(), Vec::new());
+    directory.disk.record();
+    for _ in 0..70 {
+        let durable = |log: &Log| read_range(log, log.log_start_offset(), log.durable_offset());
+        let (boundary, durable) = (directory.disk.boundary(), directory.logs.iter().map(durable).collect());
+        steps.push(Step { boundary, contents: directory.contents(), durable });
+        let index = rng.below(LOGS as u64) as usize;
+        let log = &mut directory.logs[index];
+        match rng.below(40) {
+            0..20 => drop(directory.append(index, 1 + rng.below(900) as usize)),
+            20..31 => directory.commit(),
+            31 | 32 => sync(log),
+            33 | 34 => log.truncate_to(log.log_start_offset().max(log.log_end_offset() - 2)).expect("truncate"),
+            35 => log.truncate_fully_and_start_at(log.log_start_offset(), NOW).expect("reset the log"),
+            36 => {
+                log.close().expect("close the log");
+                *log = open_log(&directory.disk, &directory.journal, index);
+            }
+            _ => directory.checkpoint(),
+        }
+    }
+    (directory.disk, steps)
+}
+
+/// Cuts the power between every two disk operations of the workload, and sometimes again during the replay.
+#[test]
+fn durable_records_survive_every_power_loss() {
+    let (mut images, mut restored) = (0, 0);
+    for seed in 0..if cfg!(debug_assertions) { 6 } else { 60 } {
+        let (disk, steps) = run_workload(seed);
+        let history = disk.history();
+        let mut replay = history.replay();
+        for (before, after) in steps.iter().zip(&steps[1..]) {
+            while replay.boundary() < after.boundary && replay.step().is_some() {
+                let is_finished = replay.boundary() == after.boundary;
+                let candidates = if is_finished { vec![after] } else { vec![before, after] };
+                for (mode, image) in replay.images(seed, 6) {
+                    images += 1;
+                    image.record();
+                    drop(open_journal(&image));
+                    let replayed = image.history();
+                    restored += usize::from(replayed.ops().len() > 4);
+                    let mut crashed = vec![image];
+                    let mut interrupted = replayed.replay();
+                    while images % 16 == 0 && interrupted.step().is_some() {
+                        crashed.extend(interrupted.images(seed, 2).map(|(_, image)| image));
+                    }
+                    for recovered in crashed.into_iter().map(|image| Directory::open(image).contents()) {
+                        let context = format!("seed {seed}, boundary {}, {mode:?}", replay.boundary());
+                        assert_is_between(&recovered, &candidates, &context);
+                    }
+                }
+            }
+        }
+    }
+    assert!(images > 1_000 && restored > images / 4, "{restored} of {images} images had a journal to replay");
+}
+
+/// Asserts that each log has the durable batches of one of the `steps`, and only batches that one of them has.
+fn assert_is_between(recovered: &[Batches], steps: &[&Step], context: &str) {
+    for (index, log) in recovered.iter().enumerate() {
+        assert!(steps.iter().any(|step| log.starts_with(&step.durable[index])), "log {index} lost records: {context}");
+        assert!(steps.iter().any(|step| step.contents[index].starts_with(log)), "log {index} is wrong: {context}");
+    }
+}
+
+#[test]
+fn one_commit_makes_all_logs_durable_without_flushing_them() {
+    let mut directory = Directory::started();
+    let flushed = directory.contents();
+    (0..LOGS).for_each(|index| drop(directory.append(index, 10)));
+    assert!(directory.logs.iter().all(|log| log.needs_commit() && !log.needs_flush()));
+    assert_eq!((directory.durable_offsets(), directory.after(CrashMode::KeepNone)), (vec![1; LOGS], flushed));
+    directory.commit();
+    assert!(directory.logs.iter().all(|log| log.synced_offset() == 1 && log.durable_offset() == 2));
+    assert_eq!(directory.after(CrashMode::KeepNone), directory.contents());
+}
+
+#[test]
+fn batch_behind_a_large_one_is_durable_only_after_the_flush() {
+    let mut directory = Directory::started();
+    directory.logs[0].set_options(chronik_storage::LogOptions::default());
+    directory.append(0, 200_000);
+    let ticket = directory.logs[0].sync_ticket().expect("the large batch needs a flush");
+    directory.append(0, 10);
+    directory.commit();
+    let log = &mut directory.logs[0];
+    assert!(log.durable_offset() == 1 && log.needs_flush() && !log.needs_commit());
+    ticket.run().expect("flush the log");
+    log.complete_sync(&ticket);
+    assert_eq!((log.synced_offset(), log.durable_offset()), (Offset(2), Offset(3)));
+    assert_eq!(directory.after(CrashMode::KeepNone), directory.contents());
+}
+
+#[test]
+fn full_disk_makes_logs_fall_back_to_flushes_until_the_next_checkpoint() {
+    let mut directory = Directory::started();
+    directory.append(0, 10);
+    directory.disk.set_capacity(0);
+    directory.commit();
+    directory.disk.set_capacity(u64::MAX);
+    assert!(directory.logs[0].needs_flush() && directory.logs[0].durable_offset() == 1);
+    directory.append(1, 10);
+    assert!(directory.logs[1].needs_flush());
+    directory.checkpoint();
+    directory.append(2, 10);
+    directory.commit();
+    assert_eq!(directory.durable_offsets(), [2, 1, 2]);
+    assert_eq!(directory.after(CrashMode::KeepNone)[2], directory.contents()[2]);
+}
+
+#[test]
+fn file_that_filled_up_during_a_checkpoint_is_sealed_afterward() {
+    let mut directory = Directory::started();
+    for _ in 0..10 {
+        directory.append(0, 10);
+        directory.commit();
+    }
+    for _ in 0..2 {
+        assert!(directory.journal.needs_checkpoint());
+        directory.checkpoint();
+    }
+    assert!(!directory.journal.needs_checkpoint());
+}
+
+#[test]
+fn idle_journal_releases_its_space_and_closed_one_leaves_no_files() {
+    let mut directory = Directory::started();
+    for _ in 0..2 {
+        directory.append(0, 10);
+        directory.commit();
+        directory.checkpoint();
+    }
+    (0..2).for_each(|_| directory.checkpoint());
+    assert_eq!(FILE_NAMES.map(|name| directory.file(name).len()), [0, 0]);
+    directory.journal.close().expect("close the journal");
+    assert_eq!(directory.disk.names(Path::new("/data")).expect("list the directory"), ["t-0", "t-1", "t-2"]);
+}
+
+#[test]
+fn deleted_segment_or_journal_file_prevents_the_acknowledgment() {
+    let mut directory = Directory::started();
+    directory.append(0, 10);
+    directory.disk.remove_file(&data_path("t-0/00000000000000000000.log")).expect("delete the segment");
+    directory.commit();
+    directory.append(1, 10);
+    directory.disk.remove_file(&data_path(FILE_NAMES[0])).expect("delete the journal");
+    assert!(directory.journal.commit(|write| write()).is_err());
+    directory.logs[1].complete_commits();
+    assert_eq!(directory.durable_offsets(), [1; LOGS]);
+}
+
+#[test]
+fn entries_of_a_removed_log_are_not_replayed_into_its_successor() {
+    let mut directory = Directory::started();
+    let first = directory.contents().remove(0);
+    directory.append(0, 10);
+    directory.commit();
+    directory.logs[0].abandon();
+    directory.disk.remove_dir_all(&data_path("t-0")).expect("remove the log");
+    directory.logs[0] = open_log(&directory.disk, &directory.journal, 0);
+    append_bytes(&mut directory.logs[0], &first[0]);
+    sync(&mut directory.logs[0]);
+    assert_eq!(directory.after(CrashMode::KeepNone)[0], first);
+}
+
+#[test]
+fn corrupt_block_loses_only_the_logs_in_it() {
+    let mut directory = Directory::started();
+    let mut expected = directory.contents();
+    for index in [0, 1, 0] {
+        directory.append(index, 10);
+        directory.commit();
+    }
+    expected[1] = directory.contents().remove(1);
+    [10, 2 * PAGE_BYTES + 50].into_iter().for_each(|position| directory.overwrite(FILE_NAMES[0], position, b"corrupt"));
+    assert_eq!(directory.after(CrashMode::KeepNone), expected);
+}
+
+#[test]
+fn lost_revocation_does_not_overwrite_later_records() {
+    let mut directory = Directory::started();
+    (0..3).for_each(|_| drop(directory.append(0, 10)));
+    directory.commit();
+    let without_revocation = directory.file(FILE_NAMES[0]);
+    directory.logs[0].truncate_to(Offset(2)).expect("truncate the log");
+    directory.append(0, 500);
+    sync(&mut directory.logs[0]);
+    replace_file(&directory.disk, &data_path(FILE_NAMES[0]), &without_revocation).expect("restore the journal");
+    assert_eq!(directory.after(CrashMode::KeepNone), directory.contents());
+}
+
+#[test]
+fn file_format_is_stable() {
+    let mut directory = Directory::started();
+    let batch = directory.append(1, 1);
+    directory.logs[1].truncate_to(Offset(1)).expect("truncate the log");
+    let file = directory.file(FILE_NAMES[0]);
+    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    let (header, block) = file.split_at(2 * PAGE_BYTES);
+    assert_eq!(header[..PAGE_BYTES], header[PAGE_BYTES..]);
+    let (fields, rest) = block.split_at(24 + 21);
+    assert_eq!(hex(&header[..24]), "647ae342000000180000000000000000f9681a64d3301861");
+    assert_eq!(hex(&fields[..24]), "f80d95f9000000770000000000000000f9681a64d3301861");
+    assert_eq!(hex(&fields[24..]), "0103742d3100000000000000000000000029019ce0");
+    assert!(rest.starts_with(&[&batch[..], b"\x02\x03t-1\0"].concat()));
+}
