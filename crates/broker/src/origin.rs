@@ -1,5 +1,6 @@
 //! The connection and principal that a request came from.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -40,6 +41,9 @@ pub(crate) struct Origin {
     pub(crate) sequence_gaps: Arc<SequenceGaps>,
     /// The partition of this connection's latest restored write that was audited as successful.
     pub(crate) audited_restore: Arc<Mutex<Option<PartitionKey>>>,
+    /// The state that the Fetch handler keeps between the requests of a client without a fetch session. Its type is
+    /// private to that handler.
+    pub(crate) last_fetch: Arc<Mutex<Option<Box<dyn Any + Send>>>>,
     /// Whether the client has sent a request that has not started yet. The connection polls its running request after
     /// it sets this flag, so a handler can wait for the flag without a waker.
     pub(crate) has_queued_request: Arc<AtomicBool>,
@@ -62,6 +66,7 @@ impl Origin {
             has_pending_effects: Arc::default(),
             sequence_gaps: Arc::default(),
             audited_restore: Arc::default(),
+            last_fetch: Arc::default(),
             has_queued_request: Arc::default(),
         }
     }

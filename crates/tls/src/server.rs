@@ -19,6 +19,10 @@ use crate::subject::subject;
 use crate::trust::ClientVerifier;
 use crate::validity::{self, CertificateValidity};
 
+/// The maximum number of encrypted bytes that a connection buffers. With the default of 64 KiB, a large response needs
+/// four times as many system calls.
+const SEND_BUFFER_BYTES: usize = 256 << 10;
+
 /// The TLS state of one listener, built from its settings and store contents. Use [`TlsServer::reload_if_changed`] to
 /// pick up changes to either.
 pub struct TlsServer {
@@ -153,7 +157,7 @@ impl TlsServer {
     /// Returns [`HandshakeError`] if the client disconnects, does not use TLS, fails the handshake, or presents a
     /// certificate with an unreadable subject.
     pub async fn accept(&self, stream: Box<dyn Stream>) -> Result<AcceptedClient, HandshakeError> {
-        let stream = match self.acceptor.accept(stream).into_fallible().await {
+        let mut stream = match self.acceptor.accept(stream).into_fallible().await {
             Ok(stream) => stream,
             Err((error, mut stream)) => {
                 let error = HandshakeError::from(error);
@@ -163,6 +167,7 @@ impl TlsServer {
                 return Err(error);
             }
         };
+        stream.get_mut().1.set_buffer_limit(Some(SEND_BUFFER_BYTES));
         let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
         let subject =
             certificates.first().map(|leaf| subject(leaf).ok_or(HandshakeError::InvalidSubject)).transpose()?;

@@ -4,8 +4,9 @@ use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
+use bytes::Bytes;
 use chronik_env::block::BlockPool;
 use chronik_env::fs::{FileSlice, read_exact_at};
 use chronik_env::net::Stream;
@@ -18,7 +19,11 @@ pub(super) const MAX_UNSENT_BYTES: usize = 1024 * 1024;
 /// The number of unsent responses at which a connection stops starting new requests, however small they are.
 const MAX_UNSENT_RESPONSES: usize = 1024;
 /// The number of bytes copied from a file per write if the stream does not support `sendfile`, as with TLS.
-const COPY_CHUNK_BYTES: usize = 64 * 1024;
+/// It is a multiple of the TLS record size, and fits into the send buffer of a TLS stream (decision 0065).
+const COPY_CHUNK_BYTES: usize = 240 * 1024;
+/// The position of the copied bytes in their page-aligned block. TLS copies each record to 5 bytes past a page
+/// boundary, which is several times slower on some CPUs if the source is at that boundary.
+const COPY_OFFSET: usize = 512;
 /// The maximum number of buffers in one vectored write.
 const MAX_SLICES: usize = 64;
 
@@ -33,6 +38,8 @@ pub(super) struct ResponseWriter {
     memory: Arc<ResponseMemory>,
     /// Whether the stream has buffered bytes that still need to be flushed, as a TLS stream can.
     needs_flush: bool,
+    /// The next bytes of the file range that is being copied to a stream without `sendfile`.
+    copied: Bytes,
 }
 
 impl Drop for ResponseWriter {
@@ -43,7 +50,7 @@ impl Drop for ResponseWriter {
 
 impl ResponseWriter {
     pub(super) fn new(memory: Arc<ResponseMemory>) -> Self {
-        ResponseWriter { responses: VecDeque::new(), unsent_bytes: 0, memory, needs_flush: false }
+        ResponseWriter { responses: VecDeque::new(), unsent_bytes: 0, memory, needs_flush: false, copied: Bytes::new() }
     }
 
     /// Returns whether all responses have been written and flushed.
@@ -76,7 +83,7 @@ impl ResponseWriter {
             let written = match first.next_in_file() {
                 Some(bytes) => match stream.poll_send_file(cx, bytes) {
                     Some(sent) => sent,
-                    None => copy_file(stream, cx, bytes, pool),
+                    None => copy_file(stream, cx, bytes, &mut self.copied, pool),
                 },
                 None => write_slices(stream, cx, &self.responses),
             };
@@ -133,16 +140,23 @@ fn is_readable(bytes: &FileSlice) -> bool {
     read_exact_at(&*bytes.file, &mut [0], bytes.offset).is_ok()
 }
 
-/// Copies one chunk of a file region to a stream that does not support `sendfile`.
+/// Copies part of a file region to a stream that does not support `sendfile`. `copied` keeps the bytes that were read
+/// but not written.
 fn copy_file(
     stream: &mut dyn Stream,
     cx: &mut Context<'_>,
     bytes: &FileSlice,
+    copied: &mut Bytes,
     pool: &BlockPool,
 ) -> Poll<io::Result<usize>> {
-    let len = bytes.len.min(COPY_CHUNK_BYTES);
-    let mut block = pool.take(len);
-    let block = block.first_mut(len);
-    read_exact_at(&*bytes.file, block, bytes.offset)?;
-    Pin::new(stream).poll_write(cx, block)
+    if copied.is_empty() {
+        let end = COPY_OFFSET + bytes.len.min(COPY_CHUNK_BYTES);
+        let mut block = pool.take(end);
+        read_exact_at(&*bytes.file, &mut block.first_mut(end)[COPY_OFFSET..], bytes.offset)?;
+        *copied = block.freeze(end).slice(COPY_OFFSET..);
+    }
+    let written = ready!(Pin::new(stream).poll_write(cx, copied))?;
+    // Slicing to the end releases the block.
+    *copied = copied.slice(written..);
+    Poll::Ready(Ok(written))
 }

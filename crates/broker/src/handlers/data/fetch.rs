@@ -13,34 +13,37 @@ use chronik_metadata::Image;
 use chronik_protocol::clean_offset;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::frame::{MAX_PLACEHOLDER_BYTES, placeholder};
-use chronik_protocol::messages::fetch_response::{EpochEndOffset, FetchableTopicResponse, PartitionData};
+use chronik_protocol::messages::fetch_response::{EpochEndOffset, PartitionData};
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
 use chronik_protocol::types::{BrokerId, DEBUGGING_CONSUMER, LeaderEpoch, Offset, PartitionKey};
 use chronik_replication::{FetchPosition, ReplicaFetch};
 use chronik_storage::{BatchSlice, ReadError};
 use tokio::time::{Duration, Instant};
 
-use self::lookup::{find, resolve_topic_names};
+use self::lookup::{find, may_read_all, resolve_topic_names};
+use self::response::respond;
+use self::wait::Linger;
 use super::leadership::confirm_leadership;
 use super::{Context, READ_COMMITTED, Services, current_leader};
 use crate::authorization::{Access, is_node};
 use crate::backpressure::FetchReservation;
 use crate::handlers::data::fetch_session::{
-    FetchKind, LastSentOffsets, NO_OFFSETS_SENT, SessionOwner, Target, TargetKey, Targets,
+    FetchKind, FetchMode, FetchSessions, LastSentOffsets, NO_OFFSETS_SENT, SessionOwner, Target, Targets,
 };
 use crate::handlers::prelude::*;
 use crate::log_limit::log_limited;
 use crate::metrics::TopicTraffic;
 use crate::offload::offload_if_many;
 use crate::origin::Origin;
+use crate::partitions::Partition;
 use crate::partitions::Waiter;
 use crate::partitions::{NO_EPOCH, ReadFrom, Readable, batch_headers};
-use crate::partitions::{Offsets, Partition};
 use crate::quotas::QuotaType;
 use crate::time_slice::TimeSlice;
 
 mod committed;
 mod lookup;
+mod response;
 mod wait;
 
 /// The first version that identifies topics by ID (KIP-516).
@@ -131,14 +134,14 @@ fn is_from_follower(broker: &Services, origin: &Origin, request: &FetchRequest) 
 
 /// The result of one read pass over a fetch's partitions.
 struct FetchResult<'a> {
-    /// The results for the partitions that have something to report, each with its position in the fetch order.
+    /// The results for the partitions that have something to report, each with its ID, in fetch order.
     partitions: Vec<(u64, PartitionRead)>,
     records: FetchReservation<'a>,
     /// Whether to respond immediately, for example because of an error or a diverging epoch.
     urgent: bool,
     /// Indexes into `partitions` of the `OFFSET_OUT_OF_RANGE` errors for offsets beyond the local log end offset.
     beyond_end: Vec<usize>,
-    /// The positions in the fetch order of the partitions that change with the metadata image: those of the metadata
+    /// The IDs of the partitions that change with the metadata image: those of the metadata
     /// log and of the system topics.
     derived: Vec<u64>,
     /// The time at which the replication throttle next allows sending data to this follower, if it is throttled.
@@ -257,16 +260,12 @@ async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (FetchResponse, 
     if params.by_topic_id {
         resolve_topic_names(&cx.broker.controller.image(), &mut request);
     }
-    let mut kind = match cx.broker.fetch_sessions.begin(
-        &session_owner(cx),
-        request,
-        params.by_topic_id,
-        cx.broker.env.clock.monotonic_ms(),
-    ) {
+    let mut kind = match begin(cx, request, &params) {
         Ok(kind) => kind,
         Err(e) => return (FetchResponse::default().with_error_code(e.code()), none()),
     };
-    let mut result = read_min_bytes(cx, kind.targets(), &params).await;
+    let linger = Linger::of(&kind);
+    let mut result = read_min_bytes(cx, kind.targets(), &params, linger).await;
     if !result.beyond_end.is_empty() {
         if confirm_leadership(cx.broker).await.is_confirmed() {
             // The first result is dropped before the second read, because it counts against the response memory limit.
@@ -308,6 +307,19 @@ async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (FetchResponse, 
     (response, files)
 }
 
+/// Collects the partitions to read, from the request and from the client's earlier fetches.
+fn begin(cx: &Context<'_>, request: FetchRequest, params: &FetchParams) -> Result<FetchKind, ErrorCode> {
+    let FetchParams { by_topic_id, read_committed, read_from, .. } = *params;
+    let mode = FetchMode { by_topic_id, read_committed, read_from };
+    if params.follower.is_none()
+        && !params.is_debug_fetch
+        && let Some(kind) = FetchSessions::begin_repeated(cx.origin, &request, mode, || may_read_all(cx, &request))
+    {
+        return Ok(kind);
+    }
+    cx.broker.fetch_sessions.begin(&session_owner(cx), request, by_topic_id, cx.broker.env.clock.monotonic_ms())
+}
+
 /// Counts the partitions of a response, and those with an error, in the metrics of their topics.
 fn count_partitions(cx: &Context<'_>, response: &FetchResponse) {
     let (image, metrics) = (cx.broker.controller.image(), cx.broker.partitions.metrics());
@@ -323,24 +335,35 @@ fn session_owner(cx: &Context<'_>) -> SessionOwner {
 
 /// Reads the partitions, and waits for more data until `min_bytes` is reached, an immediate response is required, or
 /// the deadline passes.
-async fn read_min_bytes<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: &FetchParams) -> FetchResult<'a> {
+async fn read_min_bytes<'a>(
+    cx: &'a Context<'a>,
+    targets: &mut Targets,
+    params: &FetchParams,
+    linger: Option<Linger>,
+) -> FetchResult<'a> {
     let mut result = read_pending(cx, targets, params).await;
-    let is_large = result.partitions.len() > LARGE_FETCH_PARTITIONS;
+    let is_large = if linger.is_some() { targets.len() } else { result.partitions.len() } > LARGE_FETCH_PARTITIONS;
     let deadline = if is_large { params.deadline.min(Instant::now() + LARGE_FETCH_MAX_WAIT) } else { params.deadline };
-    while result.records.bytes < params.min_bytes
-        && !result.urgent
-        && targets.len() > 0
-        && !has_more_available(targets, &result, params)
-    {
+    loop {
+        let linger = linger.filter(|linger| Instant::now() < linger.until);
+        let min_bytes = params.min_bytes.max(linger.map_or(0, |linger| linger.min_bytes));
+        if result.records.bytes >= min_bytes
+            || result.urgent
+            || targets.len() == 0
+            || has_more_available(targets, &result, params)
+        {
+            break;
+        }
         let deadline = result.throttled_until.map_or(deadline, |until| deadline.min(until));
-        let (missing, derived) = ((params.min_bytes - result.records.bytes) as u64, result.derived.clone());
+        let wait_until = linger.map_or(deadline, |linger| deadline.min(linger.until));
+        let (missing, derived) = ((min_bytes - result.records.bytes) as u64, result.derived.clone());
         // If the records read so far total less than `min_bytes`, they are dropped and reread after the wait, so that a
         // waiting fetch does not hold response memory that other fetches need.
         let has_records = result.records.bytes > 0;
         if has_records {
             result = FetchResult::empty(cx, params);
         }
-        if wait::for_new_data(cx, targets, params, &derived, missing, deadline).await || has_records {
+        if wait::for_new_data(cx, targets, params, &derived, missing, wait_until).await || has_records {
             result = read_pending(cx, targets, params).await;
         }
         if deadline <= Instant::now() || wait::is_interrupted(cx, params) {
@@ -353,10 +376,10 @@ async fn read_min_bytes<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: 
 /// Returns whether the result has records and more are available beyond a size limit or segment boundary. Waiting would
 /// not add to the response. Kafka also responds in this case, because it counts those bytes toward `min_bytes`.
 fn has_more_available(targets: &Targets, result: &FetchResult<'_>, params: &FetchParams) -> bool {
-    let has_more = |(position, partition): &(u64, PartitionRead)| {
+    let has_more = |(id, partition): &(u64, PartitionRead)| {
         let data = &partition.data;
         let end = if params.read_committed { data.last_stable_offset } else { data.high_watermark };
-        let next = partition.next_offset().or_else(|| Some(targets.get(*position)?.fetch_offset()));
+        let next = partition.next_offset().or_else(|| Some(targets.get(*id)?.fetch_offset()));
         next.is_some_and(|next| next < end)
     };
     result.records.bytes > 0 && result.partitions.iter().any(has_more)
@@ -376,13 +399,13 @@ async fn read_pending<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: &F
     let mut result = FetchResult::empty(cx, params);
     let clock = &*cx.broker.env.clock;
     let mut time_slice = TimeSlice::start(clock);
-    for position in pending {
+    for id in pending {
         time_slice.yield_if_expired(clock).await;
-        let Some(target) = targets.get_mut(position) else { continue };
-        let read = match fetch_cx.find_and_watch(position, target).await {
+        let Some(target) = targets.get_mut(id) else { continue };
+        let read = match fetch_cx.find_and_watch(id, target).await {
             Ok(partition) => {
                 if !matches!(partition, Readable::Data(_)) {
-                    result.derived.push(position);
+                    result.derived.push(id);
                 }
                 let catching_up = fetch_cx.throttleable(&partition, target);
                 let throttled =
@@ -412,20 +435,20 @@ async fn read_pending<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: &F
             Err(e) => Err(e),
         };
         let read = read.unwrap_or_else(|e| error_read(target, e));
-        if read.is_up_to_date(target) && result.derived.last() != Some(&position) {
-            targets.mark_up_to_date(position);
+        if read.is_up_to_date(target) && result.derived.last() != Some(&id) {
+            targets.mark_up_to_date(id);
             continue;
         }
         result.records.add(read.data.records.as_ref().map_or(0, Bytes::len));
         result.urgent |= read.data.error_code != 0
             || read.is_diverging()
             // Waiting for more of these records would mean encoding them again after every metadata change.
-            || (result.derived.last() == Some(&position) && read.data.records.as_ref().is_some_and(|r| !r.is_empty()))
+            || (result.derived.last() == Some(&id) && read.data.records.as_ref().is_some_and(|r| !r.is_empty()))
             || read.data.preferred_read_replica.0 >= 0
             // Without a session, the last high watermark sent to the follower is unknown, so a change cannot be
             // detected.
             || (params.needs_high_watermark && target.last_sent != NO_OFFSETS_SENT && read.sent_offsets != Some(target.last_sent));
-        result.partitions.push((position, read));
+        result.partitions.push((id, read));
     }
     result
 }
@@ -449,7 +472,7 @@ impl<'a> FetchContext<'a> {
     }
 
     /// Looks up the partition and subscribes to it, so that the fetch is notified of any later change.
-    async fn find_and_watch(&self, position: u64, target: &mut Target) -> Result<Readable, ErrorCode> {
+    async fn find_and_watch(&self, id: u64, target: &mut Target) -> Result<Readable, ErrorCode> {
         let cx = Context { access: self.access.as_ref(), ..*self.cx };
         loop {
             let readable = find(&cx, &self.image, target, self.params).await?;
@@ -457,7 +480,7 @@ impl<'a> FetchContext<'a> {
             if target.watch.as_ref().is_some_and(|watch| watch.rearm(partition.watches())) {
                 return Ok(readable);
             }
-            target.watch = Some(partition.watches().add(&self.waiter, position));
+            target.watch = Some(partition.watches().add(&self.waiter, id));
             target.progress = None;
             // The partition may have been closed or deleted just before the fetch subscribed to its changes, so the
             // loop looks it up again.
@@ -521,7 +544,7 @@ impl<'a> FetchContext<'a> {
         }
         let fetch_offset = target.fetch_offset();
         if let Some(nearest) = self.preferred_read_replica(partition, fetch_offset) {
-            let data = partition_data(target, &partition.offsets(), self.params.read_committed);
+            let data = partition_data(target, partition.offsets().into(), self.params.read_committed);
             let data = data.with_preferred_read_replica(nearest);
             return Ok(PartitionRead { data, sent_offsets: None, in_file: None, traffic: None, end: Offset::MAX });
         }
@@ -558,13 +581,12 @@ fn read_one(
     // As in Kafka, any negative leader epoch skips the epoch check.
     partition.check_epoch(LeaderEpoch(request.current_leader_epoch).max(NO_EPOCH))?;
     let offsets = partition.offsets();
-    let mut data = partition_data(target, &offsets, params.read_committed);
+    let mut data = partition_data(target, offsets.into(), params.read_committed);
     // A node that repairs its log may read above the high watermark, which can stall until the repair is done. It needs
     // an error at the log end offset, because an empty response does not show that this replica lacks the records.
     let is_repair = params.is_node && params.is_debug_fetch;
     let end = if params.follower.is_some() || is_repair { offsets.log_end } else { offsets.high_watermark };
-    let Offsets { high_watermark, last_stable, log_start, .. } = offsets;
-    let sent_offsets = Some(LastSentOffsets { high_watermark, last_stable, log_start });
+    let sent_offsets = Some(offsets.into());
     let last_valid = offsets.log_end - i64::from(is_repair);
     let is_out_of_range = !(offsets.log_start..=last_valid).contains(&fetch_offset);
     // Only the leader knows whether a position that a follower cannot serve is valid. The follower may be behind, or
@@ -596,7 +618,7 @@ fn read_one(
     }
     let limit = remaining.min(request.partition_max_bytes.max(0) as usize);
     let mut in_file = None;
-    let readable_end = if params.read_committed { last_stable } else { end };
+    let readable_end = if params.read_committed { offsets.last_stable } else { end };
     if fetch_offset < readable_end && (limit > 0 || is_first) {
         let load_clean_offset = || match partition {
             Readable::Data(partition) if params.follower.is_some() => partition.clean_offset_for(from),
@@ -692,7 +714,7 @@ fn read_error_code(
     }
 }
 
-fn partition_data(target: &Target, offsets: &Offsets, read_committed: bool) -> PartitionData {
+fn partition_data(target: &Target, offsets: LastSentOffsets, read_committed: bool) -> PartitionData {
     PartitionData::default()
         .with_partition_index(target.key.index.0)
         .with_high_watermark(offsets.high_watermark.0)
@@ -704,57 +726,6 @@ fn partition_data(target: &Target, offsets: &Offsets, read_committed: bool) -> P
 }
 
 fn error_read(target: &Target, error: ErrorCode) -> PartitionRead {
-    let none = Offsets {
-        high_watermark: Offset::UNKNOWN,
-        last_stable: Offset::UNKNOWN,
-        log_start: Offset::UNKNOWN,
-        log_end: Offset::UNKNOWN,
-        leader_epoch: LeaderEpoch::UNKNOWN,
-    };
-    let data = partition_data(target, &none, false).with_error_code(error.code());
+    let data = partition_data(target, NO_OFFSETS_SENT, false).with_error_code(error.code());
     PartitionRead { data, sent_offsets: None, in_file: None, traffic: None, end: Offset::MAX }
-}
-
-fn respond(cx: &Context<'_>, mut kind: FetchKind, result: FetchResult<'_>, params: &FetchParams) -> FetchResponse {
-    let mut response = FetchResponse::default();
-    let is_incremental = matches!(kind, FetchKind::Incremental(_));
-    let targets = kind.targets();
-    for (position, read) in result.partitions {
-        let Some(key) = targets.get(position).map(|target| target.key.clone()) else { continue };
-        // After an error, the session forgets which offsets it last sent for the partition, so the partition is always
-        // included in the next response.
-        let sent_offsets = read.sent_offsets.unwrap_or(NO_OFFSETS_SENT);
-        let has_changed = targets.record_sent(position, sent_offsets, is_incremental && read.has_records());
-        if has_changed || !is_incremental || read.sent_offsets.is_none() || read.is_diverging() {
-            add_partition(&mut response, key, read.data);
-        }
-    }
-    match kind {
-        FetchKind::Sessionless(_) => {}
-        FetchKind::New(targets) => {
-            let (is_privileged, now_ms) =
-                (params.is_node && params.follower.is_some(), cx.broker.env.clock.monotonic_ms());
-            response.session_id = cx.broker.fetch_sessions.create(
-                session_owner(cx),
-                cx.owner(),
-                targets,
-                params.by_topic_id,
-                is_privileged,
-                now_ms,
-            );
-        }
-        FetchKind::Incremental(session) => response.session_id = session.id(),
-    }
-    response
-}
-
-/// Appends a partition's data to the last topic in the response, or starts a new topic entry if the topic differs.
-fn add_partition(response: &mut FetchResponse, key: TargetKey, data: PartitionData) {
-    let same = |t: &FetchableTopicResponse| t.topic == key.topic && t.topic_id == key.topic_id;
-    if !response.responses.last().is_some_and(same) {
-        response.responses.push(FetchableTopicResponse::default().with_topic(key.topic).with_topic_id(key.topic_id));
-    }
-    if let Some(topic) = response.responses.last_mut() {
-        topic.partitions.push(data);
-    }
 }

@@ -21,8 +21,10 @@ use tracing::info;
 use crate::budget::Owner;
 use crate::counter::Counter;
 
+pub(crate) use self::repeated::FetchMode;
 pub(crate) use self::targets::{LastSentOffsets, NO_OFFSETS_SENT, Target, TargetKey, Targets};
 
+mod repeated;
 mod targets;
 #[cfg(test)]
 mod tests;
@@ -74,6 +76,9 @@ type SessionsById = BTreeMap<i32, Arc<Mutex<CachedSession>>>;
 pub(crate) struct FetchSessions {
     by_id: Mutex<SessionsById>,
     budget: Arc<PartitionBudget>,
+    /// The partitions that connections keep between fetches without a session. They have a budget of their own,
+    /// because they cannot be evicted.
+    repeated_budget: Arc<PartitionBudget>,
     max_sessions: usize,
     random: Random,
     /// The number of sessions that were evicted to make space for a new one.
@@ -142,6 +147,8 @@ impl Drop for Reservation {
 pub(crate) enum FetchKind {
     /// A full fetch without a session.
     Sessionless(Targets),
+    /// A full fetch without a session, whose partitions the connection keeps for its next fetch.
+    Repeated(Targets, FetchMode),
     /// A full fetch that also creates a session.
     New(Targets),
     /// An incremental fetch, whose response includes only the partitions that changed.
@@ -151,7 +158,7 @@ pub(crate) enum FetchKind {
 impl FetchKind {
     pub(crate) fn targets(&mut self) -> &mut Targets {
         match self {
-            FetchKind::Sessionless(targets) | FetchKind::New(targets) => targets,
+            FetchKind::Sessionless(targets) | FetchKind::Repeated(targets, _) | FetchKind::New(targets) => targets,
             FetchKind::Incremental(session) => &mut session.targets,
         }
     }
@@ -180,8 +187,8 @@ impl Drop for OpenSession {
 
 impl FetchSessions {
     pub(crate) fn new(max_sessions: usize, random: Random) -> Self {
-        let (by_id, budget, evictions, next_log_ms) = Default::default();
-        FetchSessions { by_id, budget, max_sessions, random, evictions, next_log_ms }
+        let (by_id, budget, repeated_budget, evictions, next_log_ms) = Default::default();
+        FetchSessions { by_id, budget, repeated_budget, max_sessions, random, evictions, next_log_ms }
     }
 
     /// Returns the number of cached sessions.

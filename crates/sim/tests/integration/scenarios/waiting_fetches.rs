@@ -101,6 +101,35 @@ fn waiting_fetch_rechecks_only_partitions_with_new_records() {
 }
 
 #[test]
+fn large_fetch_without_session_checks_only_changed_partitions_and_lists_all() {
+    simulate(&disk(), &[WITH_METRICS], async |broker| {
+        let (mut reading, mut writing) = (Client::connect(&broker).await, Client::connect(&broker).await);
+        let mut request = create_wide(&mut writing).await.with_session_epoch(-1);
+        let unknown = request.topics[0].partitions[0].clone().with_partition(PARTITION_COUNT);
+        request.topics[0].partitions.push(unknown);
+        for round in 0..8 {
+            let partitions = &mut request.topics[0].partitions;
+            partitions.rotate_left(7);
+            match round {
+                3 => drop(writing.produce("t", -1, "value").await),
+                4 => partitions.iter_mut().filter(|p| p.partition <= 1).for_each(|p| p.fetch_offset = 1),
+                5 => writing.delete_records("t", 1).await,
+                6 => drop(partitions.remove(100)),
+                7 => writing.delete("t").await,
+                _ => {}
+            }
+            let before = partition_checks(&broker).await;
+            let repeated = reading.call(&request, FETCH_VERSION).await;
+            let checks = partition_checks(&broker).await - before;
+            assert!(checks < 20 || !(2..7).contains(&round), "{checks} checks in round {round}");
+            // A new connection has no earlier fetch to continue from.
+            let first = Client::connect(&broker).await.call(&request, FETCH_VERSION).await;
+            assert!(repeated == first, "the responses differ in round {round}");
+        }
+    });
+}
+
+#[test]
 fn session_checks_only_partitions_changed_since_last_fetch() {
     simulate(&disk(), &[WITH_METRICS], async |broker| {
         let mut writing = Client::connect(&broker).await;

@@ -6,9 +6,10 @@ use chronik_metadata::Image;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::FetchRequest;
 use chronik_protocol::types::LeaderEpoch;
-use chronik_security::acl::Operation;
+use chronik_security::acl::{Operation, ResourceType};
 
 use super::{Context, FetchParams};
+use crate::authorization::Access;
 use crate::handlers::data::fetch_session::{Target, TargetKey};
 use crate::handlers::wire_name;
 use crate::partitions::{NO_EPOCH, Partitions, Readable};
@@ -23,6 +24,15 @@ pub(super) fn resolve_topic_names(image: &Image, request: &mut FetchRequest) {
             || topics::find_by_id(image, topic.topic_id).map(|found| wire_name(found.name())).unwrap_or_default();
         topic.topic = names.entry(topic.topic_id).or_insert_with(find).clone();
     }
+}
+
+/// Returns whether the ACLs allow the client to read all topics of a request. A denial is not audited.
+pub(super) fn may_read_all(cx: &Context<'_>, request: &FetchRequest) -> bool {
+    let may_read = |access: &Access, name: &str| match name {
+        topics::META => access.is_allowed_on_cluster(Operation::ClusterAction),
+        name => access.is_allowed(Operation::Read, ResourceType::Topic, name),
+    };
+    cx.access.is_none_or(|access| request.topics.iter().all(|topic| may_read(access, &topic.topic)))
 }
 
 pub(super) async fn find(

@@ -9,12 +9,39 @@ use chronik_metadata::Image;
 use chronik_protocol::types::LeaderEpoch;
 use tokio::sync::watch;
 use tokio::task::yield_now;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Duration, Instant, timeout_at};
 
 use super::Context;
 use super::{FetchContext, FetchParams};
-use crate::handlers::data::fetch_session::{Target, Targets};
+use crate::handlers::data::fetch_session::{FetchKind, Target, Targets};
 use crate::partitions::{NO_EPOCH, Readable, Waiter};
+
+/// The number of partitions up to which a fetch never lingers.
+const MAX_IMMEDIATE_PARTITIONS: usize = 2_000;
+/// The time for which a fetch lingers for each further partition.
+const LINGER_PER_PARTITION: Duration = Duration::from_micros(12);
+const MAX_LINGER: Duration = Duration::from_millis(200);
+/// The approximate size in bytes of a partition without records in a response.
+const PARTITION_BYTES: usize = 32;
+
+/// A short wait for more records, although `min_bytes` are available (decision 0065).
+///
+/// Without a session, every response costs the broker and the client CPU time for each partition, however few records
+/// it has. A response for many partitions therefore waits until its records are as large as its list of partitions.
+#[derive(Clone, Copy)]
+pub(super) struct Linger {
+    pub(super) until: Instant,
+    pub(super) min_bytes: usize,
+}
+
+impl Linger {
+    pub(super) fn of(kind: &FetchKind) -> Option<Linger> {
+        let FetchKind::Repeated(targets, _) = kind else { return None };
+        let excess = targets.len().saturating_sub(MAX_IMMEDIATE_PARTITIONS);
+        let wait = LINGER_PER_PARTITION.saturating_mul(u32::try_from(excess).unwrap_or(u32::MAX));
+        Some(Linger { until: Instant::now() + wait.min(MAX_LINGER), min_bytes: targets.len() * PARTITION_BYTES })
+    }
+}
 
 /// Waits until the partitions have grown by `missing` bytes since the last read, another change has to be reported,
 /// `deadline` passes, or the fetch is interrupted. Returns whether anything changed.
@@ -73,9 +100,9 @@ async fn growth(cx: &Context<'_>, targets: &mut Targets, params: &FetchParams, d
     cx.broker.metrics.record_partition_checks(changed.len());
     let fetch_cx = FetchContext::new(cx, targets, params);
     let mut grown: u64 = 0;
-    for position in changed.into_iter().chain(derived.iter().copied()) {
-        if let Some(target) = targets.get_mut(position) {
-            grown = grown.saturating_add(fetch_cx.growth(position, target).await);
+    for id in changed.into_iter().chain(derived.iter().copied()) {
+        if let Some(target) = targets.get_mut(id) {
+            grown = grown.saturating_add(fetch_cx.growth(id, target).await);
         }
     }
     grown
@@ -83,8 +110,8 @@ async fn growth(cx: &Context<'_>, targets: &mut Targets, params: &FetchParams, d
 
 impl FetchContext<'_> {
     /// Returns the number of bytes by which one partition has grown, or `u64::MAX` if it has to be reread immediately.
-    async fn growth(&self, position: u64, target: &mut Target) -> u64 {
-        let Ok(partition) = self.find_and_watch(position, target).await else { return u64::MAX };
+    async fn growth(&self, id: u64, target: &mut Target) -> u64 {
+        let Ok(partition) = self.find_and_watch(id, target).await else { return u64::MAX };
         if partition.check_epoch(LeaderEpoch(target.request.current_leader_epoch).max(NO_EPOCH)).is_err() {
             return u64::MAX;
         }

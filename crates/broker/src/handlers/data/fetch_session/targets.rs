@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use chronik_protocol::Uuid;
 use chronik_protocol::messages::TopicName as WireTopicName;
-use chronik_protocol::messages::fetch_request::{FetchPartition, FetchRequest};
+use chronik_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use chronik_protocol::types::{MAX_TOPIC_NAME, Offset, PartitionId};
 
 use super::{MAX_PARTITIONS, Reservation};
 use crate::handlers::wire_name;
-use crate::partitions::{Waiter, Watch};
+use crate::partitions::{Offsets, Waiter, Watch};
 
 /// A partition as the client identifies it: by topic ID (Fetch v13+) or by topic name. The name is the last field so
 /// that the potentially long string is compared only if the other fields are equal.
@@ -27,6 +27,12 @@ pub(crate) struct LastSentOffsets {
     pub(crate) high_watermark: Offset,
     pub(crate) last_stable: Offset,
     pub(crate) log_start: Offset,
+}
+
+impl From<Offsets> for LastSentOffsets {
+    fn from(Offsets { high_watermark, last_stable, log_start, .. }: Offsets) -> Self {
+        LastSentOffsets { high_watermark, last_stable, log_start }
+    }
 }
 
 /// Placeholder for a partition's last sent offsets, used before the first response and after an error. It differs from
@@ -53,6 +59,8 @@ pub(crate) struct Target {
     /// Whether a request has listed this partition since it was last read. Only then does the leader update a
     /// follower's fetch position.
     pub(crate) is_in_request: bool,
+    /// The partition's rank in the fetch order. Lower values are read first.
+    order: u64,
 }
 
 impl Target {
@@ -61,108 +69,154 @@ impl Target {
     }
 }
 
-/// The partitions of a fetch, ordered by an increasing position number. In a session, a partition that returns records
-/// moves to the end, so that it cannot starve the other partitions.
+/// The partitions of a fetch, each with an ID that is never reused. They are read in the *fetch order*. In a session, a
+/// partition that returns records moves to the end of that order, so that it cannot starve the other partitions.
 #[derive(Default)]
 pub(crate) struct Targets {
-    by_position: BTreeMap<u64, Target>,
-    positions: BTreeMap<TargetKey, u64>,
-    next_position: u64,
-    /// The partitions that need to be read, by position in the fetch order. The rest have not changed since the last
-    /// response.
+    by_id: BTreeMap<u64, Target>,
+    ids: BTreeMap<TargetKey, u64>,
+    next_id: u64,
+    next_order: u64,
+    /// The IDs of the partitions that need to be read. The rest have not changed since the last response.
     pending: BTreeSet<u64>,
     waiter: Arc<Waiter>,
-    /// The session's part of the broker-wide limit on partitions. `None` if they are not part of a cached session.
+    /// The part of a broker-wide limit on cached partitions that these use. `None` if they are not cached.
     pub(super) reservation: Option<Arc<Reservation>>,
 }
 
 impl Targets {
-    /// Collects the distinct partitions of a request. As in Kafka, a duplicate keeps its first position and uses the
-    /// parameters of its last occurrence.
+    /// Collects the distinct partitions of a request.
     pub(crate) fn from_request(request: &FetchRequest) -> Self {
         let mut targets = Targets::default();
-        for target in requested_targets(request) {
-            if !targets.update_existing(&target) {
-                targets.add(target);
-            }
-        }
+        targets.replace(request);
         targets
     }
 
+    /// Makes the partitions and their order those of a full fetch. A partition that is requested as before keeps its
+    /// state. As in Kafka, a duplicate keeps its first position and uses the parameters of its last occurrence.
+    pub(super) fn replace(&mut self, request: &FetchRequest) {
+        let (first_order, mut expected_id) = (self.next_order, 0);
+        for topic in &request.topics {
+            let (mut key, name) = key_and_name(topic);
+            for partition in &topic.partitions {
+                key.index = PartitionId(partition.partition);
+                // Clients repeat the order of their partitions, which saves most lookups by key.
+                let existing = match self.by_id.get_mut(&expected_id).filter(|target| target.key == key) {
+                    Some(target) => Some((expected_id, target)),
+                    None => self.ids.get(&key).and_then(|id| Some((*id, self.by_id.get_mut(id)?))),
+                };
+                let Some((id, target)) = existing else {
+                    self.add(key.clone(), name.clone(), partition);
+                    continue;
+                };
+                if target.order < first_order {
+                    (target.order, self.next_order) = (self.next_order, self.next_order + 1);
+                }
+                if target.request != *partition || target.name != name {
+                    (target.request, target.name) = (partition.clone(), name.clone());
+                    self.pending.insert(id);
+                }
+                expected_id = id + 1;
+            }
+        }
+        if self.next_order - first_order < self.len() as u64 {
+            let omitted = self.by_id.iter().filter(|(_, target)| target.order < first_order);
+            Vec::from_iter(omitted.map(|(id, _)| *id)).into_iter().for_each(|id| self.remove(id));
+        }
+    }
+
     pub(crate) fn len(&self) -> usize {
-        self.by_position.len()
+        self.by_id.len()
     }
 
-    pub(crate) fn get(&self, position: u64) -> Option<&Target> {
-        self.by_position.get(&position)
+    pub(crate) fn get(&self, id: u64) -> Option<&Target> {
+        self.by_id.get(&id)
     }
 
-    pub(crate) fn get_mut(&mut self, position: u64) -> Option<&mut Target> {
-        self.by_position.get_mut(&position)
+    pub(crate) fn get_mut(&mut self, id: u64) -> Option<&mut Target> {
+        self.by_id.get_mut(&id)
     }
 
     pub(crate) fn waiter(&self) -> &Arc<Waiter> {
         &self.waiter
     }
 
-    /// Returns the partitions that need to be read, as ascending positions in the fetch session's partition order.
-    pub(crate) fn pending(&self) -> Vec<u64> {
-        self.pending.iter().copied().collect()
+    /// Returns all partitions with their IDs, in fetch order.
+    pub(crate) fn in_order(&self) -> Vec<(u64, &Target)> {
+        let mut all = Vec::from_iter(self.by_id.iter().map(|(id, target)| (*id, target)));
+        all.sort_by_key(|(_, target)| target.order);
+        all
     }
 
-    /// Marks the partitions that have changed since the last call as needing a read, and returns their positions in the
-    /// fetch order. The result may include partitions that have since been removed from the session.
+    /// Returns the IDs of the partitions that need to be read, in fetch order.
+    pub(crate) fn pending(&self) -> Vec<u64> {
+        let mut pending = Vec::from_iter(self.pending.iter().copied());
+        pending.sort_by_cached_key(|id| self.get(*id).map(|target| target.order));
+        pending
+    }
+
+    /// Marks the partitions that have changed since the last call as needing a read, and returns their IDs. The result
+    /// may include partitions that have since been removed from the session.
     pub(crate) fn collect_changes(&mut self) -> Vec<u64> {
         let changed = self.waiter.take_changed();
-        self.pending.extend(changed.iter().filter(|position| self.by_position.contains_key(position)));
+        self.pending.extend(changed.iter().filter(|id| self.by_id.contains_key(id)));
         changed
     }
 
     /// Marks a partition as having nothing to report, so that fetches skip it until it changes again.
-    pub(crate) fn mark_up_to_date(&mut self, position: u64) {
-        self.pending.remove(&position);
+    pub(crate) fn mark_up_to_date(&mut self, id: u64) {
+        self.pending.remove(&id);
     }
 
     /// Records the offsets that are about to be sent for a partition, and moves it to the end of the fetch order if
     /// `has_records`. Returns whether the response must include the partition, because it has records or its offsets
     /// changed.
-    pub(crate) fn record_sent(&mut self, position: u64, offsets: LastSentOffsets, has_records: bool) -> bool {
-        let Some(target) = self.by_position.get_mut(&position) else { return true };
+    pub(crate) fn record_sent(&mut self, id: u64, offsets: LastSentOffsets, has_records: bool) -> bool {
+        let Some(target) = self.by_id.get_mut(&id) else { return true };
         let has_changed = has_records || target.last_sent != offsets;
         target.last_sent = offsets;
-        if has_records && let Some(target) = self.remove(position) {
-            // Moving the partition to the end of the fetch order invalidates its change subscription (`watch`), which
-            // refers to the old position. The next read subscribes again.
-            self.add(Target { watch: None, ..target });
+        if has_records {
+            (target.order, self.next_order) = (self.next_order, self.next_order + 1);
         }
         has_changed
     }
 
     /// Adds a partition at the end of the fetch order and marks it as needing a read.
-    fn add(&mut self, target: Target) {
-        self.positions.insert(target.key.clone(), self.next_position);
-        self.pending.insert(self.next_position);
-        self.by_position.insert(self.next_position, target);
-        self.next_position += 1;
+    fn add(&mut self, key: TargetKey, name: WireTopicName, request: &FetchPartition) {
+        self.ids.insert(key.clone(), self.next_id);
+        self.pending.insert(self.next_id);
+        let target = Target {
+            key,
+            name,
+            request: request.clone(),
+            last_sent: NO_OFFSETS_SENT,
+            watch: None,
+            progress: None,
+            first_unstable: None,
+            is_in_request: true,
+            order: self.next_order,
+        };
+        self.by_id.insert(self.next_id, target);
+        (self.next_id, self.next_order) = (self.next_id + 1, self.next_order + 1);
     }
 
-    fn remove(&mut self, position: u64) -> Option<Target> {
-        let target = self.by_position.remove(&position)?;
-        self.positions.remove(&target.key);
-        self.pending.remove(&position);
-        Some(target)
+    fn remove(&mut self, id: u64) {
+        if let Some(target) = self.by_id.remove(&id) {
+            self.ids.remove(&target.key);
+            self.pending.remove(&id);
+        }
     }
 
     /// Updates the fetch parameters of a partition. Returns false if the partition is not in this set.
-    fn update_existing(&mut self, target: &Target) -> bool {
-        let Some(position) = self.positions.get(&target.key) else { return false };
-        let Some(existing) = self.by_position.get_mut(position) else { return false };
-        existing.request = target.request.clone();
+    fn update_existing(&mut self, key: &TargetKey, name: &WireTopicName, request: &FetchPartition) -> bool {
+        let Some(id) = self.ids.get(key) else { return false };
+        let Some(existing) = self.by_id.get_mut(id) else { return false };
+        existing.request = request.clone();
         existing.is_in_request = true;
         if existing.name.is_empty() {
-            existing.name = target.name.clone();
+            existing.name = name.clone();
         }
-        self.pending.insert(*position);
+        self.pending.insert(*id);
         true
     }
 
@@ -170,18 +224,24 @@ impl Targets {
     /// is exceeded or a name is too long to be a valid topic name.
     pub(super) fn update(&mut self, request: &FetchRequest) -> bool {
         self.forget_all(request);
-        let fits = requested_targets(request).all(|target| self.update_existing(&target) || self.try_add(target));
+        let fits = request.topics.iter().all(|topic| {
+            let (mut key, name) = key_and_name(topic);
+            topic.partitions.iter().all(|partition| {
+                key.index = PartitionId(partition.partition);
+                self.update_existing(&key, &name, partition) || self.try_add(&key, &name, partition)
+            })
+        });
         // As in Kafka, a partition that is both requested and forgotten is forgotten.
         self.forget_all(request);
         fits
     }
 
-    fn try_add(&mut self, target: Target) -> bool {
-        let may_exist = target.name.len() <= MAX_TOPIC_NAME;
+    fn try_add(&mut self, key: &TargetKey, name: &WireTopicName, request: &FetchPartition) -> bool {
+        let may_exist = name.len() <= MAX_TOPIC_NAME;
         let try_reserve = || self.reservation.as_ref().is_some_and(|reservation| reservation.try_grow(1));
         let fits = may_exist && self.len() < MAX_PARTITIONS && try_reserve();
         if fits {
-            self.add(target);
+            self.add(key.clone(), name.clone(), request);
         }
         fits
     }
@@ -190,8 +250,8 @@ impl Targets {
         for topic in &request.forgotten_topics_data {
             for index in topic.partitions.iter().copied().map(PartitionId) {
                 let key = TargetKey { topic_id: topic.topic_id, topic: topic.topic.clone(), index };
-                if let Some(&position) = self.positions.get(&key) {
-                    self.remove(position);
+                if let Some(&id) = self.ids.get(&key) {
+                    self.remove(id);
                     self.reservation.iter().for_each(|reservation| reservation.shrink());
                 }
             }
@@ -201,34 +261,19 @@ impl Targets {
     /// Returns whether these partitions can be cached in a session.
     pub(super) fn is_cacheable(&self) -> bool {
         let may_exist = |target: &Target| target.name.len() <= MAX_TOPIC_NAME;
-        (1..=MAX_PARTITIONS).contains(&self.len()) && self.by_position.values().all(may_exist)
+        (1..=MAX_PARTITIONS).contains(&self.len()) && self.by_id.values().all(may_exist)
     }
 }
 
-/// Returns the partitions listed in a Fetch request. If a topic is given by ID, the fetch session identifies it by that
-/// ID alone. The topic name, which the handler has already looked up, is stored separately.
-fn requested_targets(request: &FetchRequest) -> impl Iterator<Item = Target> {
-    request.topics.iter().flat_map(|topic| {
-        let (key_name, name) = if topic.topic_id.is_nil() {
-            // The name is copied so that the session does not keep the request buffer alive.
-            let name = wire_name(&topic.topic);
-            (name.clone(), name)
-        } else {
-            (WireTopicName::default(), topic.topic.clone())
-        };
-        topic.partitions.iter().map(move |partition| Target {
-            key: TargetKey {
-                topic_id: topic.topic_id,
-                topic: key_name.clone(),
-                index: PartitionId(partition.partition),
-            },
-            name: name.clone(),
-            request: partition.clone(),
-            last_sent: NO_OFFSETS_SENT,
-            watch: None,
-            progress: None,
-            first_unstable: None,
-            is_in_request: true,
-        })
-    })
+/// Returns the key of a requested topic's first partition, and the topic's name. If a topic is given by ID, the key has
+/// only that ID, and the name is the one that the handler has looked up.
+fn key_and_name(topic: &FetchTopic) -> (TargetKey, WireTopicName) {
+    let (key_name, name) = if topic.topic_id.is_nil() {
+        // The name is copied so that the session does not keep the request buffer alive.
+        let name = wire_name(&topic.topic);
+        (name.clone(), name)
+    } else {
+        (WireTopicName::default(), topic.topic.clone())
+    };
+    (TargetKey { topic_id: topic.topic_id, topic: key_name, index: PartitionId(0) }, name)
 }
