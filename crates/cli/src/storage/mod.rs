@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use chronik_env::fs::{Disk, OpenMode};
 use chronik_env::real::RealDisk;
 use chronik_protocol::batch::HEADER_LEN;
 use chronik_protocol::records::{self, Limits};
@@ -153,7 +154,9 @@ fn run_check(args: &Check, output: Output) -> Result<(), CliError> {
         report.add_failure(vec![json!(name)], "the partition does not exist in this data directory");
     }
     drop(progress);
-    let has_journal = |name: &&str| std::fs::metadata(dir.path.join(name)).is_ok_and(|file| file.len() > 0);
+    let has_journal = |name: &&str| {
+        RealDisk.open(&dir.path.join(name), OpenMode::Read).is_ok_and(|file| file.len().is_ok_and(|len| len > 0))
+    };
     if chronik_storage::journal::FILE_NAMES.iter().any(has_journal) {
         let _ = writeln!(
             std::io::stderr(),

@@ -267,9 +267,9 @@ impl Journal {
         state.is_open() && state.standby.as_ref().is_some_and(|standby| standby.is_written)
     }
 
-    /// Retires the sealed file, after sealing the active one if there is none. If a commit is running, it seals the file
-    /// when it ends. If the journal has had no commit since the previous call, releases its disk space and memory
-    /// instead. Does nothing during another checkpoint.
+    /// Retires the sealed file, after sealing the active one if there is none. If a commit is running, that commit
+    /// seals the file when it ends. If the journal has had no commit since the previous call, releases its disk space
+    /// and memory instead. Does nothing during another checkpoint.
     ///
     /// `flush` receives the logs that have entries. It must flush everything that was appended to them before it was
     /// called, and return whether that succeeded.
