@@ -21,7 +21,8 @@ static long delay_ms(const char *variable) {
 }
 
 static void delay(const char *variable) {
-    for (long waited_ms = 0; waited_ms < delay_ms(variable); waited_ms += 10) usleep(10000);
+    for (long waited_ms = 0, left_ms; (left_ms = delay_ms(variable) - waited_ms) > 0; waited_ms += 10)
+        usleep(1000 * (left_ms < 10 ? left_ms : 10));
 }
 
 static int delayed_sync(long call, int fd) {
