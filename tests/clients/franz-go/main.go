@@ -32,7 +32,15 @@ func main() {
 	transactionalID := flag.String("transactions", "", "run commands from stdin with this transactional ID")
 	teller := flag.String("teller", "", "book the transfers in this topic until killed (see README.md)")
 	ledger := flag.String("ledger", "", "the ledger topic of --teller")
+	loadMs := flag.Int("load", 0, "produce for this many milliseconds for each command from stdin (see README.md)")
 	flag.Parse()
+	if *loadMs > 0 {
+		if err := runLoads(time.Duration(*loadMs) * time.Millisecond); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
 	if *caFile != "" {
 		runCommands(*caFile)
 		return

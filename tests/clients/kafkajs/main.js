@@ -7,6 +7,7 @@ const { setTimeout: sleep } = require('node:timers/promises')
 const dataset = require('./dataset')
 const { Client, RecordTooLarge, TIMEOUT_MS } = require('./client')
 const { firstRecord } = require('./first_record')
+const { runLoads } = require('./load')
 const { runCommands } = require('./secured')
 const { Groups } = require('./groups')
 
@@ -235,9 +236,14 @@ async function main() {
       bootstrap: { type: 'string' },
       prefix: { type: 'string' },
       'first-record': { type: 'string' },
+      load: { type: 'string' },
       secured: { type: 'string' },
     },
   })
+  if (values.load) {
+    await runLoads(Number(values.load))
+    return true
+  }
   if (values.secured) {
     await runCommands(values.secured)
     return true
