@@ -15,10 +15,14 @@
  *   probe fill BOOTSTRAP PREFIX TOPICS PARTITIONS
  *       Produces one acknowledged record to each of the first PARTITIONS partitions of every topic.
  *   probe consume BOOTSTRAP TOPIC PARTITIONS EXPECTED SECONDS
- *       Consumes the topic from the beginning and counts records, offset gaps and duplicates. elapsed_us runs from
- *       the start of fetching to the last record, and first_us from client creation to the first record.
+ *       Consumes the committed records of the topic from the beginning, and counts them and their duplicates.
  *   probe latency BOOTSTRAP TOPIC RATE SECONDS ACKS SIZE
  *       Measures acknowledgment and end-to-end latency at a fixed send rate (open loop).
+ *   probe --load MILLISECONDS
+ *       Produces as fast as possible with default settings. See the load mode in tests/clients/README.md.
+ *   probe assigned BOOTSTRAP TOPIC PARTITIONS EXISTING NEW
+ *       Assigns all partitions to a consumer with default settings, and prints `ready` after the EXISTING records.
+ *       Then measures the end-to-end latency of NEW records, whose values start with their Unix time of creation.
  *   probe window BOOTSTRAP TOPIC COUNT ACKS SIZE IN_FLIGHT
  *       Keeps IN_FLIGHT single-record produce requests outstanding (closed loop).
  *   probe commit BOOTSTRAP TOPIC GROUPS SECONDS
@@ -33,11 +37,11 @@
  *   probe cpu PID
  *       Prints the CPU time that the process has used.
  */
-#include <librdkafka/rdkafka.h>
 #include <netdb.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <pthread.h>
+#include <rdkafka.h>
 #include <stdatomic.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -141,13 +145,19 @@ static void no_log(const rd_kafka_t *client, int level, const char *facility, co
         (void)client, (void)level, (void)facility, (void)text;
 }
 
-static rd_kafka_conf_t *base_config(const char *bootstrap) {
+static rd_kafka_conf_t *default_config(const char *bootstrap) {
         rd_kafka_conf_t *conf = rd_kafka_conf_new();
         set(conf, "bootstrap.servers", bootstrap);
+        rd_kafka_conf_set_log_cb(conf, no_log);
+        return conf;
+}
+
+/* Returns a configuration without the client delays that would hide the broker's response time. */
+static rd_kafka_conf_t *base_config(const char *bootstrap) {
+        rd_kafka_conf_t *conf = default_config(bootstrap);
         set(conf, "socket.nagle.disable", "true");
         set(conf, "reconnect.backoff.ms", "2");
         set(conf, "reconnect.backoff.max.ms", "10");
-        rd_kafka_conf_set_log_cb(conf, no_log);
         return conf;
 }
 
@@ -380,41 +390,20 @@ static int fill(char **arg) {
 
 /* ---- consume ---------------------------------------------------------------------------------------------------- */
 
-/* Read statistics for one topic. `holes` counts offset gaps (lost records) and `repeats` counts duplicates. */
+/* Read statistics for one topic. `repeats` counts duplicates. */
 struct stats {
-        int64_t *next_offset; /* per partition, -1 before its first record */
-        long partitions, records, holes, repeats;
-        int64_t bytes, first_us, last_us;
+        int64_t *next_offset; /* per partition */
+        long partitions, records, repeats;
+        int64_t bytes;
 };
 
-static void count_record(struct stats *stats, const rd_kafka_message_t *message, int64_t now) {
+static void count_record(struct stats *stats, const rd_kafka_message_t *message) {
         int64_t *next = &stats->next_offset[message->partition];
-        if (*next >= 0 && message->offset > *next)
-                stats->holes++;
-        if (*next >= 0 && message->offset < *next)
+        if (message->offset < *next)
                 stats->repeats++;
         *next = message->offset + 1;
         stats->records++;
         stats->bytes += (int64_t)message->len;
-        stats->last_us = now;
-        if (!stats->first_us)
-                stats->first_us = now;
-}
-
-/*
- * Returns the sum of the partitions' high watermarks, or -1 if a query fails. It uses a separate client, because on
- * the consumer's connection the query would queue behind a fetch that is waiting at the log end.
- */
-static long log_end(const char *bootstrap, const char *topic, long partitions) {
-        rd_kafka_t *handle = client(RD_KAFKA_CONSUMER, base_config(bootstrap));
-        long sum = 0;
-        for (long p = 0; p < partitions; p++) {
-                int64_t low = 0, high = 0;
-                if (rd_kafka_query_watermark_offsets(handle, topic, (int32_t)p, &low, &high, 10000))
-                        return -1;
-                sum += (long)high;
-        }
-        return sum;
 }
 
 /*
@@ -434,12 +423,11 @@ static int load_leaders(rd_kafka_t *handle, rd_kafka_topic_t *topic) {
 static long consume_batch(rd_kafka_queue_t *queue, struct stats *stats, int wait_ms) {
         static rd_kafka_message_t *batch[10000];
         ssize_t count = rd_kafka_consume_batch_queue(queue, wait_ms, batch, sizeof batch / sizeof *batch);
-        int64_t now = clock_us();
         long before = stats->records;
         for (ssize_t i = 0; i < count; i++) {
                 int32_t partition = batch[i]->partition;
                 if (!batch[i]->err && partition >= 0 && partition < stats->partitions)
-                        count_record(stats, batch[i], now);
+                        count_record(stats, batch[i]);
                 rd_kafka_message_destroy(batch[i]);
         }
         return stats->records - before;
@@ -467,8 +455,6 @@ static int consume(char **arg) {
         set(conf, "queued.min.messages", "1000000");
         set(conf, "queued.max.messages.kbytes", "262144");
         struct stats stats = {.next_offset = zeroed((size_t)partitions, sizeof(int64_t)), .partitions = partitions};
-        for (long p = 0; p < partitions; p++)
-                stats.next_offset[p] = -1;
 
         int64_t start = clock_us();
         rd_kafka_t *handle = client(RD_KAFKA_CONSUMER, conf);
@@ -476,18 +462,11 @@ static int consume(char **arg) {
         rd_kafka_queue_t *queue = rd_kafka_queue_new(handle);
         if (load_leaders(handle, topic))
                 return FAILED;
-        int64_t started = clock_us();
         for (long p = 0; p < partitions; p++)
                 if (rd_kafka_consume_start_queue(topic, (int32_t)p, RD_KAFKA_OFFSET_BEGINNING, queue))
                         return FAILED;
         read_back(queue, &stats, expected, start, limit_us);
-        long end = log_end(arg[0], arg[1], partitions);
-        printf("consume records=%ld bytes=%lld", stats.records, (long long)stats.bytes);
-        printf(" holes=%ld repeats=%ld log_end=%ld", stats.holes, stats.repeats, end);
-        if (stats.records)
-                printf(" elapsed_us=%lld first_us=%lld", (long long)(stats.last_us - started),
-                       (long long)(stats.first_us - start));
-        printf("\n");
+        printf("consume records=%ld bytes=%lld repeats=%ld\n", stats.records, (long long)stats.bytes, stats.repeats);
         return stats.records == expected ? OK : FAILED;
 }
 
@@ -584,6 +563,117 @@ static int latency(char **arg) {
         printf("\n");
         int complete = atomic_load(&producer.acknowledged) == total && atomic_load(&tail.received) == total;
         return status == OK && complete ? OK : FAILED;
+}
+
+/* ---- load -------------------------------------------------------------------------------------------------------- */
+
+#define SENDS_PER_CLOCK_READ 100
+
+/* Sends `count` records without a key, and serves the delivery reports. Polls and retries while the queue is full. */
+static int send_unkeyed(struct producer *producer, rd_kafka_topic_t *topic, int count) {
+        while (count > 0) {
+                if (!rd_kafka_produce(topic, RD_KAFKA_PARTITION_UA, 0, producer->payload, producer->size, NULL, 0,
+                                      NULL))
+                        count--;
+                else if (rd_kafka_last_error() == RD_KAFKA_RESP_ERR__QUEUE_FULL)
+                        rd_kafka_poll(producer->handle, 10);
+                else
+                        return FAILED;
+        }
+        rd_kafka_poll(producer->handle, 0);
+        return OK;
+}
+
+/* Waits for `sent` delivery reports. rd_kafka_flush is not used because it overrides linger.ms. */
+static void await_deliveries(struct producer *producer, long sent) {
+        for (int64_t since = clock_us(); producer_completed(producer) < sent && clock_us() - since < RUN_TIMEOUT_US;)
+                rd_kafka_poll(producer->handle, 10);
+}
+
+static int load_once(const char *bootstrap, const char *name, size_t size, int64_t duration_us) {
+        char line[16];
+        struct producer producer = {.payload = zeroed(1, size), .size = size};
+        rd_kafka_conf_t *conf = default_config(bootstrap);
+        rd_kafka_conf_set_opaque(conf, &producer);
+        rd_kafka_conf_set_dr_msg_cb(conf, on_delivery);
+        producer.handle = client(RD_KAFKA_PRODUCER, conf);
+        rd_kafka_topic_t *topic = rd_kafka_topic_new(producer.handle, name, NULL);
+        if (send_unkeyed(&producer, topic, 1))
+                return FAILED;
+        await_deliveries(&producer, 1);
+        if (atomic_exchange(&producer.acknowledged, 0) != 1 || puts("ready") < 0 || !fgets(line, sizeof line, stdin))
+                return FAILED;
+        long sent = 0;
+        int64_t start = clock_us();
+        for (; clock_us() - start < duration_us; sent += SENDS_PER_CLOCK_READ)
+                if (send_unkeyed(&producer, topic, SENDS_PER_CLOCK_READ))
+                        return FAILED;
+        await_deliveries(&producer, sent);
+        printf("sent=%ld acked=%ld elapsed_us=%lld\n", sent, atomic_load(&producer.acknowledged),
+               (long long)(clock_us() - start));
+        rd_kafka_topic_destroy(topic);
+        rd_kafka_destroy(producer.handle);
+        free(producer.payload);
+        return OK;
+}
+
+static int load(char **arg) {
+        int64_t duration_us = parse_number(arg[0], 1, 600000) * 1000LL;
+        char line[512], bootstrap[128], topic[256], size[16];
+        while (fgets(line, sizeof line, stdin)) {
+                if (sscanf(line, "%127s %255s %15s", bootstrap, topic, size) != 3)
+                        usage(line);
+                if (load_once(bootstrap, topic, (size_t)parse_number(size, 1, 1 << 20), duration_us))
+                        return FAILED;
+        }
+        return OK;
+}
+
+/* ---- assigned ---------------------------------------------------------------------------------------------------- */
+
+/* Polls until `count` records have arrived or the broker stops responding. Returns how many arrived. */
+static long poll_records(rd_kafka_t *handle, long count, struct samples *latency) {
+        long received = 0;
+        for (int64_t progress_at = clock_us(); received < count && clock_us() - progress_at < RESPONSE_TIMEOUT_US;) {
+                rd_kafka_message_t *message = rd_kafka_consumer_poll(handle, 100);
+                if (!message)
+                        continue;
+                if (!message->err && message->len >= sizeof(int64_t)) {
+                        struct timeval now;
+                        int64_t created_us;
+                        gettimeofday(&now, NULL);
+                        memcpy(&created_us, message->payload, sizeof created_us);
+                        samples_add(latency, now.tv_sec * 1000000LL + now.tv_usec - created_us);
+                        received++;
+                        progress_at = clock_us();
+                }
+                rd_kafka_message_destroy(message);
+        }
+        return received;
+}
+
+static int assigned(char **arg) {
+        long partitions = parse_number(arg[2], 1, MAX_PARTITIONS), existing = parse_number(arg[3], 1, 100000000);
+        long expected = parse_number(arg[4], 1, 100000000);
+        rd_kafka_conf_t *conf = default_config(arg[0]);
+        set(conf, "group.id", arg[1]);
+        rd_kafka_t *handle = client(RD_KAFKA_CONSUMER, conf);
+        rd_kafka_poll_set_consumer(handle);
+        rd_kafka_topic_partition_list_t *assignment = rd_kafka_topic_partition_list_new((int)partitions);
+        for (long p = 0; p < partitions; p++)
+                rd_kafka_topic_partition_list_add(assignment, arg[1], (int32_t)p)->offset = 0;
+        struct samples ignored = samples_for(0), latency = samples_for((size_t)expected);
+        if (load_leaders(handle, rd_kafka_topic_new(handle, arg[1], NULL)) || rd_kafka_assign(handle, assignment) ||
+            poll_records(handle, existing, &ignored) != existing)
+                return FAILED;
+        /* Otherwise, the first automatic commit, which has all partitions, would be part of the measurement. */
+        rd_kafka_commit(handle, NULL, 0);
+        puts("ready");
+        long received = poll_records(handle, expected, &latency);
+        printf("assigned received=%ld", received);
+        samples_print("e2e", &latency);
+        printf("\n");
+        return received == expected ? OK : FAILED;
 }
 
 /* ---- window ----------------------------------------------------------------------------------------------------- */
@@ -1013,7 +1103,9 @@ int main(int count, char **arg) {
             {"latency", 6, 6, latency}, {"window", 6, 6, window}, {"metadata", 2, 2, metadata},
             {"commit", 4, 4, commit},   {"commits", 5, 5, commits},
             {"fetches", 5, 5, fetches}, {"cpu", 1, 1, cpu},
+            {"--load", 1, 1, load},     {"assigned", 5, 5, assigned},
         };
+        setvbuf(stdout, NULL, _IOLBF, 0);
         for (size_t i = 0; count > 1 && i < sizeof commands / sizeof *commands; i++)
                 if (!strcmp(arg[1], commands[i].name) && count - 2 >= commands[i].min &&
                     count - 2 <= commands[i].max) {

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -36,6 +37,8 @@ struct Ports {
     address: SocketAddr,
     /// Chronik's HTTP listener, or Apache Kafka's controller listener.
     secondary: SocketAddr,
+    /// Chronik's TLS listener, if [`NodeSetup::enable_tls`] was called.
+    tls: SocketAddr,
 }
 
 /// The data directory and ports of one broker node, which can be launched repeatedly. Dropping this value deletes the
@@ -50,6 +53,10 @@ pub struct NodeSetup {
     /// The addresses of all nodes in the cluster, including this one. A standalone broker has one entry.
     nodes: Vec<Ports>,
     log: PathBuf,
+    /// The PEM file with the key and the certificate of the TLS listener.
+    keystore: Option<PathBuf>,
+    /// The file from which the preloaded library reads the delay of each fsync.
+    sync_delay_file: Option<PathBuf>,
 }
 
 impl NodeSetup {
@@ -78,7 +85,7 @@ impl NodeSetup {
         id: usize,
         nodes: Vec<Ports>,
     ) -> Result<Self, LaunchError> {
-        let Ports { address, secondary } = nodes[id - 1];
+        let Ports { address, secondary, .. } = nodes[id - 1];
         let path = tools.root().join("data").join(format!("{broker}-{name}"));
         let logs = tools.root().join("logs");
         let file_error = |path: &Path| {
@@ -88,7 +95,7 @@ impl NodeSetup {
         std::fs::create_dir_all(&logs).map_err(file_error(&logs))?;
         let data = TempDir::create(path.clone()).map_err(file_error(&path))?;
         let log = logs.join(format!("{broker}-{name}.log"));
-        let setup = Self { broker, data, address, secondary, id, nodes, log };
+        let setup = Self { broker, data, address, secondary, id, nodes, log, keystore: None, sync_delay_file: None };
         if broker == Broker::Kafka {
             let settings = setup.kafka_settings_file();
             std::fs::write(&settings, setup.kafka_settings()).map_err(file_error(&settings))?;
@@ -114,6 +121,28 @@ impl NodeSetup {
     /// Returns the node ID.
     pub fn id(&self) -> usize {
         self.id
+    }
+
+    /// Adds a TLS listener without client authentication to a Chronik node.
+    pub fn enable_tls(&mut self, keystore: &Path) {
+        self.keystore = Some(keystore.to_owned());
+    }
+
+    pub fn tls_address(&self) -> SocketAddr {
+        self.nodes[self.id - 1].tls
+    }
+
+    /// Delays every fsync and fdatasync of the broker by the number of milliseconds that `file` contains at that time.
+    pub fn delay_syncs(&mut self, file: &Path) {
+        self.sync_delay_file = Some(file.to_owned());
+    }
+
+    /// Returns the disk space that is allocated to the data directory, in bytes.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be read.
+    pub fn disk_bytes(&self) -> std::io::Result<u64> {
+        allocated_bytes(self.data.path())
     }
 
     /// Starts the broker process without waiting for it to become ready.
@@ -160,28 +189,29 @@ impl NodeSetup {
     fn command(&self, tools: &Tools) -> Command {
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL", "--"]);
-        match self.broker {
-            Broker::Tansu => {
-                let url = format!("tcp://{}", self.address);
-                command.arg(tools.tansu()).args(["broker", "--storage-engine", "memory://tansu/", "--listener-url"]);
-                command.arg(&url).arg("--advertised-listener-url").arg(&url);
-            }
-            Broker::Kafka => {
-                command.arg("java").args(KAFKA_JVM_FLAGS).args(["-cp", &tools.kafka_class_path(), "kafka.Kafka"]);
-                command.arg(self.kafka_settings_file());
-            }
-            Broker::ChronikSync | Broker::ChronikAsync => {
-                let (listen, http) = (self.address.to_string(), self.secondary.to_string());
-                command.arg(tools.chronik()).arg("start").arg("--data-dir").arg(self.data.path());
-                command.args(["--listen", &listen, "--http", &http]);
-                if !self.is_standalone() {
-                    let join = self.join_nodes(|node| node.address.to_string());
-                    command.args(["--node-id", &self.id.to_string(), "--join", &join]);
-                }
-                if self.broker == Broker::ChronikAsync {
-                    command.args(["--set", "flush.mode=async"]);
-                }
-            }
+        if let Some(file) = &self.sync_delay_file {
+            command.env("LD_PRELOAD", tools.shim()).env("SYNC_DELAY_FILE", file);
+        }
+        if self.broker == Broker::Kafka {
+            command.arg("java").args(KAFKA_JVM_FLAGS).args(["-cp", &tools.kafka_class_path(), "kafka.Kafka"]);
+            command.arg(self.kafka_settings_file());
+            return command;
+        }
+        command.arg(tools.chronik(self.broker)).arg("start").arg("--data-dir").arg(self.data.path());
+        command.args(["--http", &self.secondary.to_string()]);
+        if let Some(keystore) = &self.keystore {
+            let listeners = format!("listeners=PLAINTEXT://{},SSL://{}", self.address, self.tls_address());
+            command.args(["--set", &listeners, "--set", "ssl.keystore.type=PEM"]);
+            command.args(["--set", &format!("ssl.keystore.location={}", keystore.display())]);
+        } else {
+            command.args(["--listen", &self.address.to_string()]);
+        }
+        if !self.is_standalone() {
+            let join = self.join_nodes(|node| node.address.to_string());
+            command.args(["--node-id", &self.id.to_string(), "--join", &join]);
+        }
+        if self.broker == Broker::ChronikAsync {
+            command.args(["--set", "flush.mode=async"]);
         }
         command
     }
@@ -190,15 +220,15 @@ impl NodeSetup {
         self.data.path().join("server.properties")
     }
 
-    /// Returns the contents of `server.properties`: the minimum that Apache Kafka needs to run. All other settings keep
-    /// their defaults.
+    /// Returns the contents of `server.properties`: the minimum that Apache Kafka needs to run, and a short delay for
+    /// deleting files. With the default of one minute, Kafka would delete them while another broker is measured.
     fn kafka_settings(&self) -> String {
         let Self { address, secondary: controller, id, .. } = self;
         let controllers = self.join_nodes(|node| node.secondary.to_string());
         let mut settings = format!(
             "process.roles=broker,controller\nnode.id={id}\ncontroller.listener.names=CONTROLLER\n\
              listeners=PLAINTEXT://{address},CONTROLLER://{controller}\n\
-             controller.quorum.bootstrap.servers={controllers}\nlog.dirs={}\n",
+             controller.quorum.bootstrap.servers={controllers}\nlog.dirs={}\nlog.segment.delete.delay.ms=100\n",
             self.data.path().join("logs").display()
         );
         if self.is_standalone() {
@@ -269,6 +299,10 @@ impl BrokerProcess {
     /// Returns the `host:port` value for `bootstrap.servers`.
     pub fn bootstrap(&self) -> String {
         self.address.to_string()
+    }
+
+    pub fn address(&self) -> SocketAddr {
+        self.address
     }
 
     pub fn pid(&self) -> u32 {
@@ -349,11 +383,22 @@ fn is_ready(http: SocketAddr) -> bool {
 fn free_ports(count: usize) -> std::io::Result<Vec<Ports>> {
     let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
     // All sockets stay open until the last one is bound, so the kernel cannot assign a port twice.
-    let listeners = (0..count).map(|_| Ok((bind()?, bind()?))).collect::<std::io::Result<Vec<_>>>()?;
-    listeners
-        .iter()
-        .map(|(first, second)| Ok(Ports { address: first.local_addr()?, secondary: second.local_addr()? }))
-        .collect()
+    let listeners = (0..count).map(|_| Ok([bind()?, bind()?, bind()?])).collect::<std::io::Result<Vec<_>>>()?;
+    let ports = |[first, second, third]: &[TcpListener; 3]| {
+        Ok(Ports { address: first.local_addr()?, secondary: second.local_addr()?, tls: third.local_addr()? })
+    };
+    listeners.iter().map(ports).collect()
+}
+
+fn allocated_bytes(path: &Path) -> std::io::Result<u64> {
+    let metadata = path.symlink_metadata()?;
+    let mut bytes = metadata.blocks() * 512;
+    if metadata.is_dir() {
+        for entry in path.read_dir()? {
+            bytes += allocated_bytes(&entry?.path())?;
+        }
+    }
+    Ok(bytes)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Runs the benchmark clients (`rdkafka_performance` and a small C program called the probe) and parses their output.
+//! Runs the probe, a small C client built on librdkafka, and parses its output.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,23 +8,17 @@ use std::time::Duration;
 use crate::process::{ToolError, last_line, run_tool};
 use crate::tools::Tools;
 
-/// Maximum duration of a produce benchmark. The slowest broker needs only seconds.
-const PRODUCE_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// A launcher for the benchmark clients. They share one output file, so only one can run at a time.
+/// A launcher for the probe. All runs share one output file, so only one can run at a time.
 pub struct Client {
     probe: PathBuf,
-    performance: PathBuf,
     output_file: PathBuf,
 }
 
-/// The result of one run of the probe (the C benchmark client): its output fields, whether the measurement completed,
-/// and its CPU time in microseconds.
+/// The result of one run of the probe: its output fields, and whether the measurement completed.
 #[derive(Debug)]
 pub struct ProbeOutput {
     pub fields: Fields,
     pub complete: bool,
-    pub cpu_us: f64,
 }
 
 /// The `key=value` pairs parsed from one line of output.
@@ -61,37 +55,10 @@ impl Fields {
     }
 }
 
-/// The parameters of one produce benchmark.
-#[derive(Clone, Copy, Debug)]
-pub struct ProduceParams<'a> {
-    pub topic: &'a str,
-    /// Message size in bytes.
-    pub size: u32,
-    pub messages: u64,
-    pub partitions: u32,
-    /// The producer's `acks` setting: 0, 1 or -1 (all).
-    pub acks: i8,
-    pub idempotent: bool,
-    pub lz4: bool,
-}
-
-/// The producer's statistics for one produce benchmark.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct ProduceStats {
-    /// Number of messages that the broker acknowledged.
-    pub delivered: u64,
-    /// Number of messages whose delivery failed.
-    pub failed: u64,
-    /// Time from the first send to the last acknowledgment, in microseconds.
-    pub elapsed_us: f64,
-    /// Client CPU time in microseconds, with a resolution of 10 ms.
-    pub cpu_us: f64,
-}
-
 impl Client {
     pub fn new(tools: &Tools) -> Self {
         let output_file = tools.root().join("client.log");
-        Self { probe: tools.probe(), performance: tools.rdkafka_performance(), output_file }
+        Self { probe: tools.probe(), output_file }
     }
 
     /// Runs the probe (the C benchmark client) with `arguments` and parses its result line.
@@ -105,7 +72,7 @@ impl Client {
         match line {
             Some(line) => {
                 let fields = Fields::parse(&name, line.to_owned());
-                Ok(ProbeOutput { fields, complete: run.success, cpu_us: run.cpu_us })
+                Ok(ProbeOutput { fields, complete: run.success })
             }
             None => Err(ToolError::Failed { program: name, output: last_line(&run.output) }),
         }
@@ -120,89 +87,11 @@ impl Client {
         let output = self.probe(&["cpu", &pid.to_string()], Duration::from_secs(20))?;
         output.fields.number("used_us")
     }
-
-    /// Runs one produce benchmark with `rdkafka_performance`.
-    ///
-    /// # Errors
-    /// Fails if the client cannot be started, times out, or prints no summary. Delivery failures are not errors; they
-    /// are counted in the result.
-    pub fn produce(&self, bootstrap: &str, params: &ProduceParams<'_>) -> Result<ProduceStats, ToolError> {
-        self.run_producer(self.produce_command(params).args(["-b", bootstrap]))
-    }
-
-    /// Runs one produce benchmark against librdkafka's in-process mock broker, to measure the client's maximum
-    /// throughput.
-    ///
-    /// # Errors
-    /// Returns the same errors as [`Client::produce`].
-    pub fn produce_to_mock(&self, params: &ProduceParams<'_>) -> Result<ProduceStats, ToolError> {
-        self.run_producer(self.produce_command(params).args(["-b", "unused", "-X", "test.mock.num.brokers=1"]))
-    }
-
-    fn run_producer(&self, command: &mut Command) -> Result<ProduceStats, ToolError> {
-        let run = run_tool(command, PRODUCE_TIMEOUT, &self.output_file)?;
-        let summary = run.output.lines().rev().find_map(parse_summary);
-        let missing = || ToolError::Failed { program: run.program.clone(), output: last_line(&run.output) };
-        summary.map(|stats| ProduceStats { cpu_us: run.cpu_us, ..stats }).ok_or_else(missing)
-    }
-
-    fn produce_command(&self, params: &ProduceParams<'_>) -> Command {
-        let mut command = Command::new(&self.performance);
-        command.args(["-P", "-q", "-t", params.topic, "-s", &params.size.to_string()]);
-        command.args(["-c", &params.messages.to_string(), "-a", &params.acks.to_string()]);
-        command.args(["-X", "linger.ms=5", "-X", "queue.buffering.max.messages=2000000"]);
-        command.args(["-X", "queue.buffering.max.kbytes=1000000"]);
-        if params.partitions == 1 {
-            command.args(["-p", "0"]);
-        }
-        if params.idempotent {
-            command.args(["-X", "enable.idempotence=true"]);
-        }
-        if params.lz4 {
-            command.args(["-z", "lz4"]);
-        }
-        command
-    }
-}
-
-/// Parses the summary line of `rdkafka_performance`: `% N messages produced (B bytes), D delivered (offset O, F failed)
-/// in Tms: R msgs/s and M MB/s, ...`.
-fn parse_summary(line: &str) -> Option<ProduceStats> {
-    let after = |text: &str| {
-        let rest = &line[line.find(text)? + text.len()..];
-        let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
-        rest[..digits].parse::<u64>().ok()
-    };
-    let before = |text: &str| line[..line.find(text)?].rsplit(' ').next()?.parse::<u64>().ok();
-    let delivered = before(" delivered (")?;
-    let failed = before(" failed)")?;
-    let rate = before(" msgs/s")?;
-    // The duration is derived from the rate, which the client computes with microsecond precision. The printed
-    // milliseconds are too coarse for a short run.
-    let elapsed_us = if rate > 0 { delivered as f64 * 1e6 / rate as f64 } else { after(" in ")? as f64 * 1e3 };
-    Some(ProduceStats { delivered, failed, elapsed_us, cpu_us: 0.0 })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn parses_produce_summary() {
-        let line = "% 200 messages produced (20000 bytes), 190 delivered (offset 189, 10 failed) in 100ms: 1900 msgs/s \
-                    and 0.19 MB/s, 7 produce failures, 0 in queue, no compression";
-        let stats = parse_summary(line).expect("the summary line is valid");
-        assert_eq!(stats, ProduceStats { delivered: 190, failed: 10, elapsed_us: 100_000.0, cpu_us: 0.0 });
-    }
-
-    #[test]
-    fn summary_without_deliveries_uses_printed_duration() {
-        let line =
-            "% 5 messages produced (500 bytes), 0 delivered (offset 0, 5 failed) in 3000ms: 0 msgs/s and 0.00 MB/s";
-        let stats = parse_summary(line).expect("the summary line is valid");
-        assert_eq!((stats.delivered, stats.failed, stats.elapsed_us), (0, 5, 3_000_000.0));
-        assert_eq!(parse_summary("% Sending 5 messages of size 100 bytes"), None);
-    }
 
     #[test]
     fn missing_or_non_numeric_field_is_an_error() {

@@ -1,6 +1,8 @@
 //! Runs a cluster of one broker implementation, and kills and restarts individual nodes.
 
+use std::cell::Cell;
 use std::net::SocketAddr;
+use std::time::Instant;
 
 use crate::bench::{Bench, MeasureError};
 use crate::broker::{BrokerProcess, LaunchError, NodeSetup, START_TIMEOUT, Target};
@@ -19,6 +21,7 @@ pub struct Cluster {
     broker: Broker,
     nodes: Vec<BrokerProcess>,
     setups: Vec<NodeSetup>,
+    created_topics: Cell<u32>,
 }
 
 impl Cluster {
@@ -28,9 +31,24 @@ impl Cluster {
     /// # Errors
     /// Fails if a node cannot be started or the cluster does not form in time.
     pub fn launch(bench: &Bench, broker: Broker, name: &str, count: u8) -> Result<Self, MeasureError> {
-        let setups = NodeSetup::cluster(&bench.tools, broker, name, count.into())?;
+        Self::launch_with(bench, broker, name, count, |_| {})
+    }
+
+    /// Starts a cluster as [`Cluster::launch`] does, after calling `configure` for each node.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`Cluster::launch`].
+    pub fn launch_with(
+        bench: &Bench,
+        broker: Broker,
+        name: &str,
+        count: u8,
+        configure: impl FnMut(&mut NodeSetup),
+    ) -> Result<Self, MeasureError> {
+        let mut setups = NodeSetup::cluster(&bench.tools, broker, name, count.into())?;
+        setups.iter_mut().for_each(configure);
         let nodes = setups.iter().map(|setup| setup.launch(&bench.tools)).collect::<Result<_, _>>()?;
-        let cluster = Self { broker, nodes, setups };
+        let cluster = Self { broker, nodes, setups, created_topics: Cell::new(0) };
         cluster.wait_for_all_nodes()?;
         Ok(cluster)
     }
@@ -45,6 +63,10 @@ impl Cluster {
         &self.nodes
     }
 
+    pub fn setups(&self) -> &[NodeSetup] {
+        &self.setups
+    }
+
     /// Returns the client address of every node, including killed nodes.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.setups.iter().map(NodeSetup::address).collect()
@@ -52,6 +74,11 @@ impl Cluster {
 
     pub fn broker(&self) -> Broker {
         self.broker
+    }
+
+    /// Returns a prefix for topic names that no earlier call has returned.
+    pub fn new_topic_prefix(&self) -> String {
+        format!("bench-{}", self.created_topics.replace(self.created_topics.get() + 1))
     }
 
     /// Connects to the node at `index`.
@@ -89,12 +116,29 @@ impl Cluster {
         setups.map(|(_, setup)| setup.address()).collect()
     }
 
+    /// Shuts the node at `index` down with SIGTERM.
+    ///
+    /// # Errors
+    /// Fails if the node had to be killed.
+    pub fn stop(&mut self, index: usize) -> Result<(), MeasureError> {
+        if self.nodes.remove(index).stop() { Ok(()) } else { Err(MeasureError::ShutdownTimeout) }
+    }
+
+    /// Starts a stopped or killed node without waiting for it, and returns the time of its launch.
+    ///
+    /// # Errors
+    /// Fails if the process cannot be started.
+    pub fn relaunch(&mut self, bench: &Bench, index: usize) -> Result<Instant, MeasureError> {
+        self.nodes.insert(index, self.setups[index].launch(&bench.tools)?);
+        Ok(self.nodes[index].launched_at())
+    }
+
     /// Restarts a killed node and waits until each node reports the full cluster.
     ///
     /// # Errors
     /// Returns the same errors as [`Cluster::launch`].
     pub fn restart(&mut self, bench: &Bench, index: usize) -> Result<(), MeasureError> {
-        self.nodes.insert(index, self.setups[index].launch(&bench.tools)?);
+        self.relaunch(bench, index)?;
         Ok(self.wait_for_all_nodes()?)
     }
 

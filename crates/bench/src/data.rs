@@ -7,10 +7,9 @@ use std::{fs, io};
 
 use serde_json::{Value, json};
 
-use crate::goals::goals;
+use crate::goals::Goal;
 use crate::machine::Machine;
-use crate::report::Part;
-use crate::results::{Results, Summary};
+use crate::results::{Results, summary};
 use crate::subject::Subject;
 
 /// The contents of the JSON file that holds the results of one benchmark run.
@@ -22,16 +21,17 @@ impl DataFile {
     pub fn new(machine: &Machine, rounds: u32, versions: &[String]) -> Self {
         let Machine { date, commit, hardware, load, command } = machine;
         DataFile(vec![json!({
-            "type": "run", "date": date, "commit": commit, "command": command.trim_end(), "machine": hardware,
+            "type": "run", "date": date, "commit": commit, "command": command, "machine": hardware,
             "load": load, "rounds": rounds, "versions": versions,
         })])
     }
 
-    /// Adds one measurement. The name of the metric includes its unit.
-    pub fn add_measurement(&mut self, row: &str, subject: Subject, metric: &str, summary: Summary) {
+    /// Adds one measurement, unless `values` is empty. The name of the metric includes its unit.
+    pub fn add_measurement(&mut self, row: &str, subject: Subject, metric: &str, values: &[f64]) {
+        let Some(summary) = summary(values) else { return };
         self.0.push(json!({
             "type": "measurement", "row": row, "subject": subject.to_string(), "metric": metric,
-            "median": summary.median, "min": summary.min, "max": summary.max,
+            "median": summary.median, "min": summary.min, "max": summary.max, "values": values,
         }));
     }
 
@@ -40,53 +40,50 @@ impl DataFile {
         self.0.push(json!({ "type": "failure", "message": message }));
     }
 
-    /// Adds all measurements and failures in `results`, and every goal that can be evaluated from them.
-    pub fn add_results(&mut self, results: &Results) {
-        for ((row, subject, metric), summary) in results.summaries() {
-            self.add_measurement(row, subject, metric.heading(), summary);
+    /// Adds all measurements and failures in `results`, and the outcome of each goal. The outcome is `null` if a
+    /// measurement that the goal needs is missing.
+    pub fn add_results(&mut self, results: &Results, goals: &[Goal]) {
+        for series in &results.series {
+            self.add_measurement(&series.row, series.subject, series.metric.heading(), &series.values);
         }
-        for goal in goals() {
-            for subject in Subject::CHRONIK {
-                let Some(result) = goal.evaluate(results, subject) else { continue };
-                self.0.push(json!({
-                    "type": "goal", "row": goal.row, "subject": subject.to_string(), "metric": goal.metric.heading(),
-                    "bound": goal.bound(), "value": result.value, "met": result.passed,
-                }));
-            }
+        for goal in goals {
+            let result = goal.evaluate(results);
+            self.0.push(json!({
+                "type": "goal", "row": goal.row, "subject": goal.subject.to_string(), "metric": goal.metric.heading(),
+                "bound": goal.bound(), "value": result.map(|result| result.value),
+                "met": result.map(|result| result.passed),
+            }));
         }
-        results.failures().iter().for_each(|failure| self.add_failure(failure));
+        results.failures.iter().for_each(|failure| self.add_failure(failure));
     }
 
-    /// Writes the results to a JSON Lines file in `dir`, replacing any existing file. The file is named after the
-    /// benchmark group `part`, such as `cluster.jsonl`.
-    pub fn write(&self, dir: &Path, part: Part) -> io::Result<()> {
-        let name = match part {
-            Part::SingleNode => "single-node.jsonl",
-            Part::Cluster => "cluster.jsonl",
-            Part::Transactions => "transactions.jsonl",
-            Part::FirstRecord => "first-record.jsonl",
-        };
+    /// Writes `NAME.jsonl` in `dir`. It replaces an existing file atomically, because a run can be interrupted.
+    pub fn write(&self, dir: &Path, name: &str) -> io::Result<()> {
         fs::create_dir_all(dir)?;
-        fs::write(dir.join(name), self.0.iter().map(|object| format!("{object}\n")).collect::<String>())
+        let temporary = dir.join(format!("{name}.new"));
+        fs::write(&temporary, self.0.iter().map(|object| format!("{object}\n")).collect::<String>())?;
+        fs::rename(&temporary, temporary.with_extension("jsonl"))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::START_EMPTY;
+    use crate::goals::goals;
+    use crate::plan::{Section, TLS_FETCH};
     use crate::results::Metric;
 
     #[test]
     fn data_format_is_pinned() {
         let mut results = Results::default();
-        results.add(START_EMPTY, Subject::ChronikSync, Metric::FirstAck, 250.0);
+        results.add(TLS_FETCH, Subject::ChronikSync, Metric::BrokerCpuPerGb, 1.5);
         let mut data = DataFile(Vec::new());
-        data.add_results(&results);
-        let key = r#""row":"start with an empty data directory","subject":"chronik-sync","metric":"first ack ms""#;
+        data.add_results(&results, &goals(Section::Tls));
+        let key = r#""row":"fetch over TLS","subject":"chronik-sync","metric":"broker CPU s/GB""#;
         let expected = [
-            format!(r#"{{"type":"measurement",{key},"median":250.0,"min":250.0,"max":250.0}}"#),
-            format!(r#"{{"type":"goal",{key},"bound":"≤ 100","value":250.0,"met":false}}"#),
+            format!(r#"{{"type":"measurement",{key},"median":1.5,"min":1.5,"max":1.5,"values":[1.5]}}"#),
+            format!(r#"{{"type":"goal",{key},"bound":"≤ 0.775","value":1.5,"met":false}}"#),
+            format!(r#"{{"type":"goal",{key},"bound":"≤ 0.5x chronik-previous","value":null,"met":null}}"#),
         ];
         assert_eq!(data.0.iter().map(Value::to_string).collect::<Vec<_>>(), expected);
     }

@@ -5,60 +5,21 @@
 //! accepts connections, the client produces one record to an auto-created topic and consumes it with a new group, using
 //! its default settings.
 
-use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
-use std::process::{Child, ChildStdin, Command, Stdio};
-use std::str::FromStr;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use crate::broker::{BrokerProcess, LaunchError, NodeSetup};
+use crate::bench::MeasureError;
+use crate::broker::NodeSetup;
 use crate::data::DataFile;
-use crate::process::{ChildGuard, wait_until};
-use crate::results::summary;
+use crate::process::wait_until;
+use crate::program::ClientProgram;
+use crate::report::cell;
 use crate::subject::Broker;
 use crate::tools::Tools;
 
 /// Maximum time for a client program to initialize, or for a broker to accept a connection.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const RECORD_TIMEOUT: Duration = Duration::from_secs(90);
-
-/// A named client command, parsed from `NAME=PROGRAM ARGUMENT...`. Arguments are separated by whitespace.
-#[derive(Clone, Debug)]
-pub struct ClientProgram {
-    name: String,
-    argv: Vec<String>,
-}
-
-impl FromStr for ClientProgram {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (name, command) = text.split_once('=').ok_or("expected NAME=PROGRAM ARGUMENT...")?;
-        let argv: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
-        if argv.is_empty() {
-            return Err(format!("no program is specified for client {name}"));
-        }
-        Ok(ClientProgram { name: name.to_owned(), argv })
-    }
-}
-
-/// The reason that measuring the time from broker start to a client's first consumed record failed.
-#[derive(Debug, thiserror::Error)]
-enum FirstRecordError {
-    #[error(transparent)]
-    Launch(#[from] LaunchError),
-    #[error("I/O error while running the client program: {0}")]
-    Client(#[from] std::io::Error),
-    #[error("the client was not ready within {READY_TIMEOUT:?}")]
-    ClientNotReady,
-    #[error("the broker did not accept a connection within {READY_TIMEOUT:?}")]
-    NotListening,
-    #[error("the client did not receive a record within {RECORD_TIMEOUT:?}")]
-    NoRecord,
-    #[error("the client exited before it received a record")]
-    ClientExited,
-}
 
 /// Times from broker launch until the first accepted connection and the first consumed record, in milliseconds.
 struct Timings {
@@ -88,9 +49,8 @@ pub fn run(tools: &Tools, brokers: &[Broker], clients: &[ClientProgram], rounds:
     }
     failures.iter().for_each(|failure| data.add_failure(failure));
     let mut row = |name: &str, cells: &[Vec<f64>]| {
-        for (broker, stats) in brokers.iter().zip(cells).filter_map(|(broker, values)| Some((broker, summary(values)?)))
-        {
-            data.add_measurement(name, (*broker).into(), "ms", stats);
+        for (broker, values) in brokers.iter().zip(cells) {
+            data.add_measurement(name, (*broker).into(), "ms", values);
         }
         let cells: Vec<String> = cells.iter().map(|values| cell(values)).collect();
         format!("| {name} | {} |\n", cells.join(" | "))
@@ -107,97 +67,17 @@ pub fn run(tools: &Tools, brokers: &[Broker], clients: &[ClientProgram], rounds:
     text
 }
 
-fn cell(values: &[f64]) -> String {
-    match summary(values) {
-        Some(stats) => format!("{:.0} ({:.0}..{:.0})", stats.median, stats.min, stats.max),
-        None => "none".to_owned(),
-    }
-}
-
-fn measure(tools: &Tools, broker: Broker, client: &ClientProgram) -> Result<Timings, FirstRecordError> {
+fn measure(tools: &Tools, broker: Broker, client: &ClientProgram) -> Result<Timings, MeasureError> {
     let setup = NodeSetup::new(tools, broker, "first-record")?;
-    let mut child = start(client, &setup.bootstrap())?;
-    let lines = read_lines(&mut child);
-    let input = child.stdin.take();
-    // The client process is killed when this variable is dropped at the end of the function.
-    let _client = ChildGuard::new(child);
-    wait_for("ready", &lines, READY_TIMEOUT, FirstRecordError::ClientNotReady)?;
+    let mut client = client.start(&["--bootstrap", &setup.bootstrap(), "--first-record", "first-record"])?;
+    client.wait_for("ready", READY_TIMEOUT)?;
     let process = setup.launch(tools)?;
-    let timings = first_record(&setup, &process, input, &lines);
-    process.kill();
-    timings
-}
-
-fn first_record(
-    setup: &NodeSetup,
-    process: &BrokerProcess,
-    input: Option<ChildStdin>,
-    lines: &Receiver<(String, Instant)>,
-) -> Result<Timings, FirstRecordError> {
     let since = |at: Instant| at.duration_since(process.launched_at()).as_secs_f64() * 1e3;
     if !wait_until(READY_TIMEOUT, || TcpStream::connect(setup.bootstrap()).is_ok()) {
-        return Err(FirstRecordError::NotListening);
+        return Err(setup.not_ready().into());
     }
     let listening = since(Instant::now());
-    input.ok_or(FirstRecordError::ClientExited)?.write_all(b"go\n")?;
-    let at = wait_for("record", lines, RECORD_TIMEOUT, FirstRecordError::NoRecord)?;
-    Ok(Timings { listening, record: since(at) })
-}
-
-fn start(client: &ClientProgram, bootstrap: &str) -> std::io::Result<Child> {
-    let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig", "KILL", "--"]).args(&client.argv);
-    command.args(["--bootstrap", bootstrap, "--first-record", "first-record"]);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn()
-}
-
-/// Returns a channel of the child's stdout lines, each with the time at which it was read.
-fn read_lines(child: &mut Child) -> Receiver<(String, Instant)> {
-    let (send, receive) = channel();
-    if let Some(output) = child.stdout.take() {
-        std::thread::spawn(move || {
-            for line in BufReader::new(output).lines().map_while(Result::ok) {
-                if send.send((line, Instant::now())).is_err() {
-                    break;
-                }
-            }
-        });
-    }
-    receive
-}
-
-fn wait_for(
-    expected: &str,
-    lines: &Receiver<(String, Instant)>,
-    timeout: Duration,
-    timeout_error: FirstRecordError,
-) -> Result<Instant, FirstRecordError> {
-    let deadline = Instant::now() + timeout;
-    loop {
-        match lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
-            Ok((line, at)) if line == expected => return Ok(at),
-            Ok(_) => {}
-            Err(RecvTimeoutError::Timeout) => return Err(timeout_error),
-            Err(RecvTimeoutError::Disconnected) => return Err(FirstRecordError::ClientExited),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_client_name_and_command() {
-        let client: ClientProgram = "java=java -cp a:b Main".parse().expect("the argument is valid");
-        assert_eq!((client.name.as_str(), client.argv.len()), ("java", 4));
-        assert!("java".parse::<ClientProgram>().is_err());
-        assert!("java= ".parse::<ClientProgram>().is_err());
-    }
-
-    #[test]
-    fn cell_shows_median_and_range() {
-        assert_eq!(cell(&[30.0, 10.0, 20.4]), "20 (10..30)");
-        assert_eq!(cell(&[]), "none");
-    }
+    client.send("go")?;
+    let (_, received_at) = client.wait_for("record", RECORD_TIMEOUT)?;
+    Ok(Timings { listening, record: since(received_at) })
 }

@@ -1,28 +1,35 @@
 //! Defines the performance goals. Each goal is a bound on a benchmark's median result, either absolute or relative to a
 //! baseline such as Apache Kafka.
 
+use crate::cluster::NODES;
 use crate::plan::{
-    CEILING_100B, CLOSED_1K, CLOSED_100B, CLUSTER_COMMITS_RAW, CLUSTER_CREATE, CLUSTER_CREATE_FORWARDED,
-    CLUSTER_FAILOVER, CLUSTER_METADATA, CLUSTER_PRODUCE_1K, CLUSTER_PRODUCE_100B, CLUSTER_TRANSACTIONS, CLUSTER_USED,
-    CLUSTER_WRITE_FAILOVER, COMMITS_RAW, CONSUME, CONSUME_1K, IDLE, IDLE_FAILOVER, LATENCY_ONE, LOADED_FAILOVER,
-    MANY_CREATE, MANY_CREATE_FEW, MANY_METADATA, METADATA, PING_PONG, PRODUCE, PRODUCE_1K, PRODUCE_100B,
-    PRODUCE_100B_6P_IDEMPOTENT, PRODUCE_100B_IDEMPOTENT, START_CLEAN, START_EMPTY, START_KILLED, START_TOPICS,
-    SYNC_RATE, TRANSACTIONS, WAITING_FETCH_FEW, WAITING_FETCH_MANY, WINDOW_1K,
+    CLOSED_1K, CLOSED_100B, CLUSTER_COMMITS_RAW, CLUSTER_CREATE, CLUSTER_CREATE_FORWARDED, CLUSTER_FAILOVER,
+    CLUSTER_METADATA, CLUSTER_TRANSACTIONS, CLUSTER_USED, CLUSTER_WRITE_FAILOVER, COMMITS_RAW, FOOTPRINT_EMPTY,
+    FOOTPRINT_KILLED, FOOTPRINT_STOPPED, FOOTPRINT_WRITTEN, IDLE_FAILOVER, LARGE_BATCHES, LATENCY, LOADED_FAILOVER,
+    MANY_CREATE, MANY_CREATE_FEW, MANY_METADATA, NODE_COUNTS, PING_PONG, ProducerRow, SLOW_DISK, START_CLEAN,
+    START_EMPTY, START_KILLED, START_TOPICS, SYNC_RATE, Section, TLS_FETCH, TRANSACTIONS, WAITING_FETCH_FEW,
+    WAITING_FETCH_MANY, WIDE_CONSUMER, WINDOW_1K, on_nodes,
 };
 use crate::results::{Metric, Results, Row};
 use crate::subject::Subject;
+
+const KAFKA: Baseline = Baseline::Peer(Subject::Kafka);
+const ASYNC: Baseline = Baseline::Peer(Subject::ChronikAsync);
+const PREVIOUS: Baseline = Baseline::Peer(Subject::ChronikPrevious);
 
 /// The baseline of a performance goal: Chronik's result is divided by it, and the ratio is compared with the goal's
 /// bound.
 #[derive(Clone, Copy, Debug)]
 enum Baseline {
-    /// The baseline is the same benchmark and metric, measured on another broker.
+    /// The baseline is the same benchmark and metric, measured on another broker or configuration.
     Peer(Subject),
-    /// Chronik's result is compared with one specific result, identified by the system measured (a broker or the
-    /// hardware), the benchmark and the metric.
-    Fixed(Subject, Row, Metric),
+    /// The baseline is a benchmark and a metric of the hardware.
+    Machine(Row, Metric),
+    /// The value is the latency that Chronik's syncs add to that of `flush.mode=async`, in multiples of the disk's
+    /// median sync time.
+    SyncsAboveAsync,
     /// Chronik's result is compared with its own result in another benchmark, under the same configuration.
-    SameSubject(Row, Metric),
+    SameSubject(Row),
     /// The performance goal's limit applies directly to the measured result, not to its ratio to a baseline.
     Absolute,
 }
@@ -33,14 +40,14 @@ enum Bound {
     AtMost(f64),
 }
 
-/// A performance goal. It applies to every Chronik configuration unless `only` selects one.
-#[derive(Clone, Copy, Debug)]
+/// A performance goal for one Chronik configuration.
+#[derive(Clone, Debug)]
 pub struct Goal {
-    pub row: Row,
+    pub row: String,
+    pub subject: Subject,
     pub metric: Metric,
     baseline: Baseline,
     bound: Bound,
-    only: Option<Subject>,
 }
 
 /// The evaluation of a goal for one configuration: the ratio or absolute value, and whether it is within the bound.
@@ -51,21 +58,12 @@ pub struct GoalResult {
 }
 
 impl Goal {
-    const fn new(row: Row, metric: Metric, baseline: Baseline, bound: Bound) -> Self {
-        Self { row, metric, baseline, bound, only: None }
+    /// Creates a goal for Chronik's default configuration.
+    fn new(row: &str, metric: Metric, baseline: Baseline, bound: Bound) -> Self {
+        Self { row: row.to_owned(), subject: Subject::ChronikSync, metric, baseline, bound }
     }
 
-    const fn only(self, subject: Subject) -> Self {
-        Self { only: Some(subject), ..self }
-    }
-
-    /// Returns the benchmark name and metric heading.
-    pub fn label(&self) -> String {
-        format!("{}: {}", self.row, self.metric.heading())
-    }
-
-    /// Formats this performance goal as a ratio to the result that it is compared with. For example, `≥ 1.5x tansu`
-    /// means at least 1.5 times the result of the Tansu broker.
+    /// Formats the bound and its baseline. For example, `≥ 1.2x kafka` means at least 1.2 times Apache Kafka's result.
     pub fn bound(&self) -> String {
         let (sign, limit) = match self.bound {
             Bound::AtLeast(limit) => ("≥", limit),
@@ -73,23 +71,25 @@ impl Goal {
         };
         match self.baseline {
             Baseline::Peer(peer) => format!("{sign} {limit}x {peer}"),
-            Baseline::Fixed(subject, row, _) => format!("{sign} {limit}x {subject}, {row}"),
-            Baseline::SameSubject(row, _) => format!("{sign} {limit}x same configuration, {row}"),
+            Baseline::Machine(row, _) => format!("{sign} {limit}x {}, {row}", Subject::Machine),
+            Baseline::SyncsAboveAsync => format!("{sign} {limit} disk syncs above {}", Subject::ChronikAsync),
+            Baseline::SameSubject(row) => format!("{sign} {limit}x same configuration, {row}"),
             Baseline::Absolute => format!("{sign} {limit}"),
         }
     }
 
-    /// Evaluates the goal for `subject`. Returns `None` if a required result is missing or the goal does not apply to
-    /// `subject`.
-    pub fn evaluate(&self, results: &Results, subject: Subject) -> Option<GoalResult> {
-        if self.only.is_some_and(|only| only != subject) {
-            return None;
-        }
-        let median = results.median(self.row, subject, self.metric)?;
+    /// Evaluates the goal. Returns `None` if a required result is missing.
+    pub fn evaluate(&self, results: &Results) -> Option<GoalResult> {
+        let median_of = |subject| results.median(&self.row, subject, self.metric);
+        let median = median_of(self.subject)?;
         let value = match self.baseline {
-            Baseline::Peer(peer) => median / results.median(self.row, peer, self.metric)?,
-            Baseline::Fixed(baseline_subject, row, metric) => median / results.median(row, baseline_subject, metric)?,
-            Baseline::SameSubject(row, metric) => median / results.median(row, subject, metric)?,
+            Baseline::Peer(peer) => median / median_of(peer)?,
+            Baseline::Machine(row, metric) => median / results.median(row, Subject::Machine, metric)?,
+            Baseline::SyncsAboveAsync => {
+                (median - median_of(Subject::ChronikAsync)?)
+                    / results.median(SYNC_RATE, Subject::Machine, Metric::P50)?
+            }
+            Baseline::SameSubject(row) => median / results.median(row, self.subject, self.metric)?,
             Baseline::Absolute => median,
         };
         let passed = match self.bound {
@@ -100,169 +100,153 @@ impl Goal {
     }
 }
 
-/// Returns all performance goals.
-pub fn goals() -> Vec<Goal> {
-    let mut goals = against_tansu();
-    goals.extend(against_kafka());
-    goals.extend(replicated());
-    goals.extend(transactions());
-    goals.extend(independent_of_other_brokers());
-    goals
-}
-
-fn against_tansu() -> Vec<Goal> {
-    let tansu = Baseline::Peer(Subject::Tansu);
-    let at_least = |row, metric, limit| Goal::new(row, metric, tansu, Bound::AtLeast(limit));
-    let at_most = |row, metric, limit| Goal::new(row, metric, tansu, Bound::AtMost(limit));
-    vec![
-        at_least(PRODUCE_100B, Metric::Rate, 1.0),
-        at_least(PRODUCE_100B_IDEMPOTENT, Metric::Rate, 1.1),
-        at_least(PRODUCE_100B_6P_IDEMPOTENT, Metric::Rate, 1.1),
-        at_least(PRODUCE_1K, Metric::Rate, 1.5),
-        at_most(PRODUCE_1K, Metric::BrokerCpu, 0.35),
-        at_most(PRODUCE_100B, Metric::BrokerCpu, 0.5),
-        at_least(CONSUME_1K, Metric::Rate, 1.8),
-        at_most(CONSUME_1K, Metric::BrokerCpu, 0.4),
-        at_most(LATENCY_ONE, Metric::E2eP50, 0.02),
-        at_most(LATENCY_ONE, Metric::E2eP99, 0.03),
-        at_most(LATENCY_ONE, Metric::P99, 0.05),
-        at_most(LATENCY_ONE, Metric::BrokerSeconds, 0.15),
-        at_least(CLOSED_100B, Metric::Rate, 2.0),
-        at_most(CLOSED_100B, Metric::P99, 0.5),
-        at_most(METADATA, Metric::P50, 0.4),
-        at_most(METADATA, Metric::P99, 0.4),
-        at_most(METADATA, Metric::RssPerTopic, 0.7),
-        at_most(START_EMPTY, Metric::Rss, 1.5),
-        at_most(START_EMPTY, Metric::FirstAck, 1.0),
-    ]
-}
-
-/// Returns the goals relative to Apache Kafka: at least 1.2x the throughput, at most 0.3x the CPU time per message, and
-/// at most 0.1x the memory.
-fn against_kafka() -> Vec<Goal> {
-    let kafka = Baseline::Peer(Subject::Kafka);
-    let rows = PRODUCE.iter().map(|row| row.name).chain(CONSUME);
-    let mut goals: Vec<Goal> = rows
-        .flat_map(|row| {
-            [
-                Goal::new(row, Metric::Rate, kafka, Bound::AtLeast(1.2)),
-                Goal::new(row, Metric::BrokerCpu, kafka, Bound::AtMost(0.3)),
-            ]
-        })
-        .collect();
-    for row in [IDLE, START_EMPTY] {
-        goals.push(Goal::new(row, Metric::Rss, kafka, Bound::AtMost(0.1)));
+/// Returns the performance goals of `section`.
+pub fn goals(section: Section) -> Vec<Goal> {
+    use Baseline::{Absolute, Machine, SameSubject, SyncsAboveAsync};
+    use Bound::{AtLeast, AtMost};
+    use Metric::{BrokerCpu, BrokerCpuPerGb, BrokerLoad, Failover, FirstAck, P50, P99, Rate, Ready, Rss};
+    match section {
+        Section::Java => java(),
+        Section::Latency => vec![Goal::new(&on_nodes(NODES, LATENCY), P50, SyncsAboveAsync, AtMost(2.0))],
+        Section::SlowDisk => {
+            let goals = |row: String| [Goal::new(&row, P99, Absolute, AtMost(15.0)), not_worse(&row, P99)];
+            NODE_COUNTS.into_iter().flat_map(|nodes| goals(on_nodes(nodes, SLOW_DISK))).collect()
+        }
+        Section::WideConsumer => {
+            vec![Goal::new(WIDE_CONSUMER, BrokerLoad, Absolute, AtMost(8.0)), not_worse(WIDE_CONSUMER, BrokerLoad)]
+        }
+        Section::Tls => vec![
+            Goal::new(TLS_FETCH, BrokerCpuPerGb, Absolute, AtMost(0.775)),
+            Goal::new(TLS_FETCH, BrokerCpuPerGb, PREVIOUS, AtMost(0.5)),
+        ],
+        Section::Footprint => vec![
+            not_worse(FOOTPRINT_EMPTY, Ready),
+            not_worse(FOOTPRINT_STOPPED, FirstAck),
+            not_worse(FOOTPRINT_KILLED, FirstAck),
+            not_worse(FOOTPRINT_EMPTY, Rss),
+            not_worse(FOOTPRINT_WRITTEN, Rss),
+            not_worse(FOOTPRINT_STOPPED, Metric::Disk),
+            not_worse(LARGE_BATCHES, Rate),
+        ],
+        Section::Window => {
+            let mut goals = in_both_modes([Goal::new(CLOSED_100B, P50, Machine(PING_PONG, P50), AtMost(8.0))]);
+            goals.push(Goal::new(WINDOW_1K, Rate, ASYNC, AtLeast(0.5)));
+            goals.push(Goal::new(CLOSED_1K, Rate, Machine(SYNC_RATE, Rate), AtLeast(0.6)));
+            goals
+        }
+        Section::Commits => in_both_modes([
+            Goal::new(COMMITS_RAW, Rate, Absolute, AtLeast(10_000.0)),
+            Goal::new(COMMITS_RAW, P99, Absolute, AtMost(10.0)),
+        ]),
+        Section::Fetches => {
+            in_both_modes([Goal::new(WAITING_FETCH_MANY, BrokerCpu, SameSubject(WAITING_FETCH_FEW), AtMost(1.5))])
+        }
+        Section::Start => in_both_modes([
+            Goal::new(START_EMPTY, Rss, KAFKA, AtMost(0.1)),
+            Goal::new(START_EMPTY, FirstAck, Absolute, AtMost(100.0)),
+            Goal::new(START_TOPICS, FirstAck, SameSubject(START_EMPTY), AtMost(1.5)),
+        ]),
+        Section::Partitions => {
+            in_both_modes([START_CLEAN, START_KILLED].map(|row| Goal::new(row, Ready, Absolute, AtMost(2000.0))))
+        }
+        Section::Many => in_both_modes([
+            Goal::new(MANY_CREATE, Rate, SameSubject(MANY_CREATE_FEW), AtLeast(0.8)),
+            Goal::new(MANY_METADATA, P99, Absolute, AtMost(10.0)),
+        ]),
+        Section::Cluster => in_both_modes([
+            Goal::new(CLUSTER_USED, Rss, KAFKA, AtMost(0.1)),
+            Goal::new(CLUSTER_CREATE, P99, Absolute, AtMost(20.0)),
+            Goal::new(CLUSTER_CREATE_FORWARDED, P99, Absolute, AtMost(20.0)),
+            Goal::new(CLUSTER_COMMITS_RAW, Rate, Absolute, AtLeast(10_000.0)),
+            Goal::new(CLUSTER_METADATA, P99, Absolute, AtMost(10.0)),
+            Goal::new(CLUSTER_FAILOVER, Failover, Absolute, AtMost(1500.0)),
+            Goal::new(CLUSTER_WRITE_FAILOVER, Failover, Absolute, AtMost(2000.0)),
+        ]),
+        Section::Transactions => transactions(),
+        Section::Clients | Section::Scale | Section::Limits | Section::Topics => Vec::new(),
     }
-    goals
 }
 
-/// Returns the goals for replication factor 3, relative to Apache Kafka without fsync: at least the same throughput if
-/// Chronik fsyncs, and 1.3x if it does not.
-fn replicated() -> Vec<Goal> {
-    let kafka = Baseline::Peer(Subject::Kafka);
-    let goals_for = |row| {
-        [
-            Goal::new(row, Metric::Rate, kafka, Bound::AtLeast(1.0)).only(Subject::ChronikSync),
-            Goal::new(row, Metric::Rate, kafka, Bound::AtLeast(1.3)).only(Subject::ChronikAsync),
-            Goal::new(row, Metric::BrokerCpu, kafka, Bound::AtMost(0.5)),
-        ]
+/// Returns the goals for the Java producer, which apply to Chronik with fsync.
+fn java() -> Vec<Goal> {
+    let rows = |nodes| ProducerRow::of(Section::Java).into_iter().map(move |row| row.name(nodes));
+    let for_all_rows = |(metric, baseline, bound)| {
+        NODE_COUNTS.into_iter().flat_map(rows).map(move |row| Goal::new(&row, metric, baseline, bound))
     };
-    let mut goals: Vec<Goal> = [CLUSTER_PRODUCE_100B, CLUSTER_PRODUCE_1K].into_iter().flat_map(goals_for).collect();
-    goals.push(Goal::new(CLUSTER_USED, Metric::Rss, kafka, Bound::AtMost(0.1)));
-    goals
+    let bounds = [
+        (Metric::Rate, KAFKA, Bound::AtLeast(1.2)),
+        (Metric::Rate, ASYNC, Bound::AtLeast(0.85)),
+        (Metric::BrokerCpu, KAFKA, Bound::AtMost(0.5)),
+    ];
+    bounds.into_iter().flat_map(for_all_rows).collect()
 }
 
 /// Returns the goals for transactions. If Chronik fsyncs, it commits at least twice as many as Apache Kafka without
 /// fsync, with a lower p99. The load must not change the failover times, with a margin for random election timeouts.
 fn transactions() -> Vec<Goal> {
-    let kafka = Baseline::Peer(Subject::Kafka);
     let mut goals = Vec::new();
     for row in TRANSACTIONS.iter().chain(&CLUSTER_TRANSACTIONS) {
-        goals.push(Goal::new(row.name, Metric::Rate, kafka, Bound::AtLeast(2.0)).only(Subject::ChronikSync));
-        goals.push(Goal::new(row.name, Metric::P99, kafka, Bound::AtMost(1.0)).only(Subject::ChronikSync));
+        goals.push(Goal::new(row.name, Metric::Rate, KAFKA, Bound::AtLeast(2.0)));
+        goals.push(Goal::new(row.name, Metric::P99, KAFKA, Bound::AtMost(1.0)));
     }
     for (loaded, idle) in [(LOADED_FAILOVER.create, IDLE_FAILOVER.create), (LOADED_FAILOVER.write, IDLE_FAILOVER.write)]
     {
-        let without_load = Baseline::SameSubject(idle, Metric::Failover);
-        goals.push(Goal::new(loaded, Metric::Failover, without_load, Bound::AtMost(1.2)));
+        goals.extend(in_both_modes([Goal::new(
+            loaded,
+            Metric::Failover,
+            Baseline::SameSubject(idle),
+            Bound::AtMost(1.2),
+        )]));
     }
     goals
 }
 
-fn independent_of_other_brokers() -> Vec<Goal> {
-    let ceiling = Baseline::Fixed(Subject::Machine, CEILING_100B, Metric::Rate);
-    let unsynced = Baseline::Fixed(Subject::ChronikAsync, WINDOW_1K, Metric::Rate);
-    let disk = Baseline::Fixed(Subject::Machine, SYNC_RATE, Metric::Rate);
-    let loopback = Baseline::Fixed(Subject::Machine, PING_PONG, Metric::P50);
-    vec![
-        Goal::new(PRODUCE_100B, Metric::Rate, ceiling, Bound::AtLeast(0.6)),
-        Goal::new(WINDOW_1K, Metric::Rate, unsynced, Bound::AtLeast(0.5)).only(Subject::ChronikSync),
-        Goal::new(CLOSED_1K, Metric::Rate, disk, Bound::AtLeast(0.6)).only(Subject::ChronikSync),
-        Goal::new(CLOSED_100B, Metric::P50, loopback, Bound::AtMost(8.0)),
-        // The time until the first record is consumed has a fixed limit instead of a comparison with another broker.
-        // The reason is that, once the partition leaders are known, most of this time is the client's connection setup,
-        // whichever broker is tested.
-        Goal::new(CONSUME_1K, Metric::FirstMessage, Baseline::Absolute, Bound::AtMost(28.0)),
-        Goal::new(MANY_CREATE, Metric::Rate, Baseline::SameSubject(MANY_CREATE_FEW, Metric::Rate), Bound::AtLeast(0.8)),
-        Goal::new(MANY_METADATA, Metric::P99, Baseline::Absolute, Bound::AtMost(10.0)),
-        Goal::new(COMMITS_RAW, Metric::Rate, Baseline::Absolute, Bound::AtLeast(10_000.0)),
-        Goal::new(COMMITS_RAW, Metric::P99, Baseline::Absolute, Bound::AtMost(10.0)),
-        Goal::new(
-            WAITING_FETCH_MANY,
-            Metric::BrokerCpu,
-            Baseline::SameSubject(WAITING_FETCH_FEW, Metric::BrokerCpu),
-            Bound::AtMost(1.5),
-        ),
-        Goal::new(START_EMPTY, Metric::FirstAck, Baseline::Absolute, Bound::AtMost(100.0)),
-        Goal::new(
-            START_TOPICS,
-            Metric::FirstAck,
-            Baseline::SameSubject(START_EMPTY, Metric::FirstAck),
-            Bound::AtMost(1.5),
-        ),
-        Goal::new(START_CLEAN, Metric::Ready, Baseline::Absolute, Bound::AtMost(2000.0)),
-        Goal::new(START_KILLED, Metric::Ready, Baseline::Absolute, Bound::AtMost(2000.0)),
-        Goal::new(CLUSTER_CREATE, Metric::P99, Baseline::Absolute, Bound::AtMost(20.0)),
-        Goal::new(CLUSTER_CREATE_FORWARDED, Metric::P99, Baseline::Absolute, Bound::AtMost(20.0)),
-        Goal::new(CLUSTER_COMMITS_RAW, Metric::Rate, Baseline::Absolute, Bound::AtLeast(10_000.0)),
-        Goal::new(CLUSTER_METADATA, Metric::P99, Baseline::Absolute, Bound::AtMost(10.0)),
-        Goal::new(CLUSTER_FAILOVER, Metric::Failover, Baseline::Absolute, Bound::AtMost(1500.0)),
-        Goal::new(CLUSTER_WRITE_FAILOVER, Metric::Failover, Baseline::Absolute, Bound::AtMost(2000.0)),
-    ]
+/// Returns the goal that a result is not worse than that of the previous build. The margin for noise is 5% for memory
+/// and disk space, and 10% for everything that depends on time.
+fn not_worse(row: &str, metric: Metric) -> Goal {
+    let bound = match metric {
+        Metric::Rate => Bound::AtLeast(0.9),
+        Metric::Rss | Metric::Disk => Bound::AtMost(1.05),
+        _ => Bound::AtMost(1.1),
+    };
+    Goal::new(row, metric, PREVIOUS, bound)
+}
+
+/// Returns each goal for Chronik's default configuration and for `flush.mode=async`.
+fn in_both_modes(goals: impl IntoIterator<Item = Goal>) -> Vec<Goal> {
+    goals.into_iter().flat_map(|goal| Subject::CHRONIK.map(|subject| Goal { subject, ..goal.clone() })).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn results_with(chronik: f64, tansu: f64) -> Results {
+    fn results_with(chronik: f64, kafka: f64) -> Results {
         let mut results = Results::default();
-        results.add(PRODUCE_1K, Subject::ChronikSync, Metric::Rate, chronik);
-        results.add(PRODUCE_1K, Subject::Tansu, Metric::Rate, tansu);
+        results.add("row", Subject::ChronikSync, Metric::Rate, chronik);
+        results.add("row", Subject::Kafka, Metric::Rate, kafka);
         results
     }
 
     #[test]
     fn ratio_at_bound_passes_and_below_bound_fails() {
-        let goal = Goal::new(PRODUCE_1K, Metric::Rate, Baseline::Peer(Subject::Tansu), Bound::AtLeast(1.5));
-        let result = goal.evaluate(&results_with(150.0, 100.0), Subject::ChronikSync);
-        assert_eq!(result, Some(GoalResult { value: 1.5, passed: true }));
-        let missed = goal.evaluate(&results_with(149.0, 100.0), Subject::ChronikSync).expect("both results exist");
-        assert!(!missed.passed);
-        assert_eq!(goal.bound(), "≥ 1.5x tansu");
+        let goal = Goal::new("row", Metric::Rate, KAFKA, Bound::AtLeast(1.5));
+        assert_eq!(goal.evaluate(&results_with(150.0, 100.0)), Some(GoalResult { value: 1.5, passed: true }));
+        assert!(!goal.evaluate(&results_with(149.0, 100.0)).expect("both results exist").passed);
+        assert_eq!(goal.bound(), "≥ 1.5x kafka");
     }
 
     #[test]
     fn goal_with_missing_result_is_not_evaluated() {
-        let goal = Goal::new(PRODUCE_1K, Metric::Rate, Baseline::Peer(Subject::Kafka), Bound::AtLeast(1.2));
-        assert_eq!(goal.evaluate(&results_with(1.0, 1.0), Subject::ChronikSync), None);
-        assert_eq!(goal.evaluate(&results_with(1.0, 1.0), Subject::ChronikAsync), None);
+        assert_eq!(not_worse("row", Metric::Rate).evaluate(&results_with(1.0, 1.0)), None);
     }
 
     #[test]
-    fn goal_for_one_configuration_skips_the_other() {
-        let goal = Goal::new(PRODUCE_1K, Metric::Rate, Baseline::Absolute, Bound::AtMost(2.0));
-        assert!(goal.evaluate(&results_with(1.0, 1.0), Subject::ChronikSync).is_some());
-        assert_eq!(goal.only(Subject::ChronikAsync).evaluate(&results_with(1.0, 1.0), Subject::ChronikSync), None);
+    fn added_latency_is_counted_in_disk_syncs() {
+        let (goal, mut results) = (&goals(Section::Latency)[0], Results::default());
+        results.add(&goal.row, Subject::ChronikSync, Metric::P50, 1.25);
+        results.add(&goal.row, Subject::ChronikAsync, Metric::P50, 0.5);
+        results.add(SYNC_RATE, Subject::Machine, Metric::P50, 0.25);
+        assert_eq!(goal.evaluate(&results), Some(GoalResult { value: 3.0, passed: false }));
     }
 }

@@ -16,17 +16,33 @@ impl Machine {
     /// Inspects the machine. Call this before the benchmarks start. `directory` is the location of the broker data; its
     /// file system type is reported.
     pub fn detect(directory: &Path) -> Self {
-        // The recorded command line omits the arguments that `cargo xtask` appends, which contain local paths.
-        let command: Vec<String> =
-            std::env::args().skip(1).take_while(|arg| arg != "--chronik" && arg != "--client").collect();
         Self {
             date: command_output("date", &["-u", "+%Y-%m-%d %H:%M UTC"]),
             commit: commit(),
             hardware: hardware(directory),
             load: first_words(&read("/proc/loadavg"), 3),
-            command: format!("cargo xtask bench {}", command.join(" ")),
+            command: command_line(std::env::args().skip(1)),
         }
     }
+}
+
+/// Returns the command that repeats a run with `args`, without the local paths in them.
+fn command_line(mut args: impl Iterator<Item = String>) -> String {
+    let mut command = "cargo xtask bench".to_owned();
+    while let Some(arg) = args.next() {
+        let option = arg.split('=').next().unwrap_or_default();
+        if !["--chronik", "--client", "--dir", "--out", "--previous"].contains(&option) {
+            command += &format!(" {arg}");
+            continue;
+        }
+        if option == arg {
+            args.next();
+        }
+        if option == "--previous" {
+            command += " --previous BINARY";
+        }
+    }
+    command
 }
 
 fn commit() -> String {
@@ -64,4 +80,15 @@ fn command_output(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).output();
     let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
     text.split_ascii_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recorded_command_has_no_local_paths() {
+        let args = "--dir /a --sections tls --previous=/b --chronik /c --rounds 3".split(' ').map(str::to_owned);
+        assert_eq!(command_line(args), "cargo xtask bench --sections tls --previous BINARY --rounds 3");
+    }
 }

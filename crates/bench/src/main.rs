@@ -1,8 +1,8 @@
-//! Benchmarks Chronik, Tansu and Apache Kafka side by side on one machine.
+//! Benchmarks Chronik and Apache Kafka side by side on one machine.
 //!
-//! This crate starts the brokers and generates load with `rdkafka_performance` and a small C client (the probe), both
-//! built on librdkafka. It verifies acknowledged records by reading them back, and prints the medians and how they
-//! compare with the performance goals.
+//! This crate starts the brokers and generates load with the client programs in `tests/clients`, with a small C client
+//! built on librdkafka (the probe), and with raw requests. It verifies acknowledged records by reading them back, and
+//! prints the medians and how they compare with the performance goals.
 //!
 //! The crate does not link any Chronik code: every broker runs as a separate process on a loopback port. It is a
 //! development tool and is not released, so it uses the system clock, files and processes directly.
@@ -18,25 +18,25 @@ mod machine;
 mod plan;
 mod process;
 mod producer;
+mod program;
 mod report;
 mod results;
-mod scripts;
 mod section;
 mod subject;
 mod tools;
+mod topic;
 mod under_test;
 mod wire;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::bench::Bench;
 use crate::data::DataFile;
-use crate::first_record::ClientProgram;
 use crate::plan::{Plan, Section};
-use crate::report::Part;
+use crate::program::ClientProgram;
 use crate::subject::Broker;
 use crate::tools::Tools;
 
@@ -60,8 +60,6 @@ enum BenchCommand {
     Run(RunArgs),
     /// Measure the time from broker start until each given client reads its first record through a consumer group.
     FirstRecord(FirstRecordArgs),
-    /// Run external benchmark scripts (kbench.c and produce.sh in one directory) against each broker.
-    Scripts(ScriptsArgs),
 }
 
 #[derive(Args)]
@@ -72,9 +70,20 @@ struct CommonArgs {
     /// Path to the Chronik binary.
     #[arg(long, default_value = "target/dist/chronik")]
     chronik: PathBuf,
+    /// Path to an earlier Chronik build, which the sections slow-disk, wide-consumer, tls and footprint compare with.
+    /// To use it in other sections, also add chronik-previous to --brokers.
+    #[arg(long, value_name = "BINARY")]
+    previous: Option<PathBuf>,
     /// Comma-separated names of the brokers to benchmark.
-    #[arg(long, value_delimiter = ',', default_values_t = Broker::ALL)]
+    #[arg(long, value_delimiter = ',', default_values_t = [Broker::ChronikSync, Broker::ChronikAsync, Broker::Kafka])]
     brokers: Vec<Broker>,
+    /// Client program, as NAME=PROGRAM ARGUMENT... Repeat the option for each client. `cargo xtask bench` adds it.
+    #[arg(long = "client")]
+    clients: Vec<ClientProgram>,
+    /// Store the raw data in this directory. The files of sections that do not run are kept. The documentation's
+    /// benchmark results page is generated from docs/data.
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
 }
 
 #[derive(Args)]
@@ -82,8 +91,12 @@ struct RunArgs {
     #[command(flatten)]
     shared: CommonArgs,
     /// Comma-separated names of the benchmark sections to run.
-    #[arg(long, value_delimiter = ',', default_values_t = Section::ALL)]
+    #[arg(long, value_delimiter = ',', default_values_t = Section::value_variants().to_vec(), value_enum)]
     sections: Vec<Section>,
+    /// In the sections java, clients, latency, slow-disk and scale, run only the benchmarks whose names contain this
+    /// text, such as "3 nodes". Repeat the option to require several texts.
+    #[arg(long, value_name = "TEXT", conflicts_with = "out")]
+    filter: Vec<String>,
     /// Run one round with small workloads. Use this as a smoke test; the results are not meaningful.
     #[arg(long, conflicts_with = "out")]
     quick: bool,
@@ -93,37 +106,14 @@ struct RunArgs {
     /// Number of partitions in the controller failover benchmark.
     #[arg(long)]
     failover_partitions: Option<u32>,
-    /// Store the raw data in this directory, replacing that of the previous run. The documentation's benchmark results
-    /// page is generated from docs/data.
-    #[arg(long, value_name = "DIR")]
-    out: Option<PathBuf>,
 }
 
 #[derive(Args)]
 struct FirstRecordArgs {
     #[command(flatten)]
     shared: CommonArgs,
-    /// Client program to measure, as NAME=PROGRAM ARGUMENT... Repeat the option for each client.
-    #[arg(long = "client", required = true)]
-    clients: Vec<ClientProgram>,
     /// Number of times to start each broker with each client.
     #[arg(long, default_value_t = 3)]
-    rounds: u32,
-    /// Store the raw data in this directory, replacing that of the previous run. The documentation's benchmark results
-    /// page is generated from docs/data.
-    #[arg(long, value_name = "DIR")]
-    out: Option<PathBuf>,
-}
-
-#[derive(Args)]
-struct ScriptsArgs {
-    #[command(flatten)]
-    shared: CommonArgs,
-    /// Directory that contains kbench.c and produce.sh.
-    #[arg(long)]
-    scripts: PathBuf,
-    /// Number of times to run each script.
-    #[arg(long, default_value_t = 1)]
     rounds: u32,
 }
 
@@ -134,8 +124,6 @@ fn main() -> ExitCode {
         Some(BenchCommand::Run(args)) => run(&args),
         Some(BenchCommand::Prepare(shared)) => prepare(&shared).map(|_| ()),
         Some(BenchCommand::FirstRecord(args)) => first_record(&args),
-        Some(BenchCommand::Scripts(args)) => prepare(&args.shared)
-            .and_then(|tools| scripts::run(&tools, &args.shared.brokers, &args.scripts, args.rounds)),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -150,13 +138,9 @@ fn main() -> ExitCode {
 type FatalError = Box<dyn std::error::Error>;
 
 fn prepare(shared: &CommonArgs) -> Result<Tools, FatalError> {
-    let tools = Tools::new(absolute(&shared.dir)?, absolute(&shared.chronik)?);
+    let tools = Tools::new(std::path::absolute(&shared.dir)?, shared.chronik.clone(), shared.previous.clone());
     tools.prepare(&shared.brokers)?;
     Ok(tools)
-}
-
-fn absolute(path: &std::path::Path) -> std::io::Result<PathBuf> {
-    std::path::absolute(path)
 }
 
 fn run(args: &RunArgs) -> Result<(), FatalError> {
@@ -168,28 +152,19 @@ fn run(args: &RunArgs) -> Result<(), FatalError> {
     if let Some(partitions) = args.failover_partitions {
         plan.failover_partitions = partitions.max(1);
     }
-    for part in [Part::SingleNode, Part::Cluster, Part::Transactions] {
-        let sections: Vec<Section> =
-            args.sections.iter().copied().filter(|section| Part::of(*section) == part).collect();
-        if sections.is_empty() {
-            continue;
-        }
-        let machine = machine::Machine::detect(tools.root());
-        let mut bench = Bench::new(tools.clone(), plan.clone(), args.shared.brokers.clone(), sections);
-        section::run(&mut bench);
-        println!("{}", report::markdown(&bench, &machine, part));
-        let mut data = DataFile::new(&machine, plan.rounds, &tools.versions(&bench.brokers));
-        data.add_results(&bench.results);
-        args.out.as_ref().map_or(Ok(()), |dir| data.write(dir, part))?;
-    }
+    let mut bench = Bench::new(tools, plan, args);
+    section::run(&mut bench);
+    println!("{}", bench.report());
     Ok(())
 }
 
 fn first_record(args: &FirstRecordArgs) -> Result<(), FatalError> {
+    let CommonArgs { brokers, clients, out, .. } = &args.shared;
     let tools = prepare(&args.shared)?;
     let machine = machine::Machine::detect(tools.root());
-    let mut data = DataFile::new(&machine, args.rounds, &tools.versions(&args.shared.brokers));
-    let table = first_record::run(&tools, &args.shared.brokers, &args.clients, args.rounds, &mut data);
-    println!("{}\n{table}", report::first_record_header(&machine, args.rounds));
-    Ok(args.out.as_ref().map_or(Ok(()), |dir| data.write(dir, Part::FirstRecord))?)
+    let versions = tools.versions(brokers);
+    let mut data = DataFile::new(&machine, args.rounds, &versions);
+    let table = first_record::run(&tools, brokers, clients, args.rounds, &mut data);
+    println!("{}\n{table}", report::header(&machine, &versions));
+    Ok(out.as_ref().map_or(Ok(()), |dir| data.write(dir, "first-record"))?)
 }

@@ -1,36 +1,69 @@
 //! Defines the benchmarks and their workload sizes. The name of each benchmark identifies it in the result tables and
 //! in the performance goals.
 
-use std::fmt;
-use std::str::FromStr;
 use std::time::Duration;
 
+use clap::ValueEnum;
+
+use crate::cluster::NODES;
+use crate::report::format_thousands;
 use crate::results::Row;
 
-/// A produce benchmark: one producer run, after which all acknowledged records are read back.
-pub struct ProduceRow {
-    pub name: Row,
-    /// If set, the benchmark also consumes the produced records and reports the result in this row.
-    pub consume: Option<Row>,
-    /// Message size in bytes.
-    pub size: u32,
-    pub partitions: u32,
-    /// The producer's `acks` setting: 1 or -1 (all).
-    pub acks: i8,
-    pub idempotent: bool,
-    pub lz4: bool,
+/// The cluster sizes of the benchmarks that run both standalone and replicated. Topics have a replica on each node.
+pub const NODE_COUNTS: [u8; 2] = [1, NODES];
+
+/// Returns the name of the benchmark `row` on a cluster of `nodes` nodes.
+pub fn on_nodes(nodes: u8, row: &str) -> String {
+    format!("{}, {row}", counted(nodes.into(), "node"))
 }
 
-pub const PRODUCE_100B: Row = "100 B, 1 p, acks=1";
-pub const PRODUCE_100B_IDEMPOTENT: Row = "100 B, 1 p, acks=all, idempotent";
-pub const PRODUCE_100B_6P_IDEMPOTENT: Row = "100 B, 6 p, acks=all, idempotent";
-pub const PRODUCE_1K: Row = "1 KiB, 1 p, acks=1";
-pub const CONSUME_100B: Row = "consume 100 B, 1 p";
-pub const CONSUME_100B_6P: Row = "consume 100 B, 6 p";
-pub const CONSUME_1K: Row = "consume 1 KiB, 1 p";
-pub const CONSUME_1K_6P: Row = "consume 1 KiB, 6 p";
-pub const LATENCY_ONE: Row = "1,000 msg/s, 100 B, acks=1";
-pub const LATENCY_ALL: Row = "1,000 msg/s, 100 B, acks=all";
+/// Formats a number and a noun, such as `1 node` or `1,000 partitions`.
+pub fn counted(count: u32, noun: &str) -> String {
+    format!("{} {noun}{}", format_thousands(count.into()), if count == 1 { "" } else { "s" })
+}
+
+/// A throughput benchmark: one producer with the default settings of its client library writes to a new topic.
+#[derive(Clone, Copy)]
+pub struct ProducerRow {
+    /// The name of the client program.
+    pub client: &'static str,
+    pub value_bytes: u32,
+    pub partitions: u32,
+}
+
+/// The name of the client that the probe implements. The programs of the other clients are in `tests/clients`.
+pub const LIBRDKAFKA: &str = "librdkafka";
+
+impl ProducerRow {
+    /// Returns the throughput benchmarks of `section`.
+    pub fn of(section: Section) -> Vec<Self> {
+        let clients: &[(&str, u32)] = match section {
+            Section::Java => &[("java", 1), ("java", 6), ("java", 100)],
+            Section::Clients => &[(LIBRDKAFKA, 6), ("franz-go", 6), ("kafkajs", 6)],
+            _ => &[],
+        };
+        let sizes = |&(client, partitions)| [100, 1024].map(|value_bytes| Self { client, value_bytes, partitions });
+        clients.iter().flat_map(sizes).collect()
+    }
+
+    pub fn name(self, nodes: u8) -> String {
+        let size = if self.value_bytes == 1024 { "1 KiB".to_owned() } else { format!("{} B", self.value_bytes) };
+        on_nodes(nodes, &format!("{}, {size}, {}", self.client, counted(self.partitions, "partition")))
+    }
+}
+
+pub const AFTER_JAVA: Row = "each node after the load";
+pub const LATENCY: Row = "1,000 records/s";
+pub const SLOW_DISK: Row = "5 ms per sync";
+pub const WIDE_CONSUMER: Row = "10,000 partitions, 200 records/s";
+pub const PLAINTEXT_FETCH: Row = "fetch in plaintext";
+pub const TLS_FETCH: Row = "fetch over TLS";
+pub const FOOTPRINT_EMPTY: Row = "empty data directory";
+pub const FOOTPRINT_WRITTEN: Row = "after small batches";
+pub const FOOTPRINT_STOPPED: Row = "after a clean stop";
+pub const FOOTPRINT_KILLED: Row = "after kill -9";
+pub const LARGE_BATCHES: Row = "large batches";
+
 pub const CLOSED_100B: Row = "1 in flight, 100 B, acks=1";
 pub const CLOSED_1K: Row = "1 in flight, 1 KiB, acks=all";
 pub const WINDOW_1K: Row = "64 in flight, 1 KiB, acks=all";
@@ -38,7 +71,6 @@ pub const START_EMPTY: Row = "start with an empty data directory";
 pub const START_TOPICS: Row = "start with existing topics";
 pub const START_CLEAN: Row = "start with many partitions after a clean shutdown";
 pub const START_KILLED: Row = "start with many partitions after kill -9";
-pub const IDLE: Row = "idle after the produce benchmarks";
 pub const CREATE_SINGLE: Row = "create topics, 1 per request";
 pub const CREATE_BATCH: Row = "create topics, 100 per request";
 pub const METADATA: Row = "metadata of all topics";
@@ -47,29 +79,6 @@ pub const MANY_CREATE: Row = "create topics, 1 per request, many exist";
 pub const MANY_METADATA: Row = "metadata of many topics";
 pub const SYNC_RATE: Row = "append 4 KiB and fdatasync, 1 in flight";
 pub const PING_PONG: Row = "ping-pong of 128 B on loopback";
-pub const CEILING_100B: Row = "client against its own mock broker, 100 B";
-pub const CEILING_IDEMPOTENT: Row = "client against its own mock broker, 100 B, idempotent";
-pub const CEILING_1K: Row = "client against its own mock broker, 1 KiB";
-
-const fn row(name: Row, consume: Option<Row>, size: u32, partitions: u32, acks: i8) -> ProduceRow {
-    ProduceRow { name, consume, size, partitions, acks, idempotent: false, lz4: false }
-}
-
-pub const PRODUCE: [ProduceRow; 11] = [
-    row(PRODUCE_100B, Some(CONSUME_100B), 100, 1, 1),
-    row("100 B, 1 p, acks=all", None, 100, 1, -1),
-    ProduceRow { idempotent: true, ..row(PRODUCE_100B_IDEMPOTENT, None, 100, 1, -1) },
-    ProduceRow { lz4: true, ..row("100 B, 1 p, acks=1, lz4", None, 100, 1, 1) },
-    row("100 B, 6 p, acks=1", Some(CONSUME_100B_6P), 100, 6, 1),
-    ProduceRow { idempotent: true, ..row(PRODUCE_100B_6P_IDEMPOTENT, None, 100, 6, -1) },
-    row(PRODUCE_1K, Some(CONSUME_1K), 1024, 1, 1),
-    row("1 KiB, 1 p, acks=all", None, 1024, 1, -1),
-    ProduceRow { idempotent: true, lz4: true, ..row("1 KiB, 1 p, acks=all, idempotent, lz4", None, 1024, 1, -1) },
-    row("1 KiB, 6 p, acks=1", Some(CONSUME_1K_6P), 1024, 6, 1),
-    row("1 KiB, 6 p, acks=all", None, 1024, 6, -1),
-];
-
-pub const CONSUME: [Row; 4] = [CONSUME_100B, CONSUME_100B_6P, CONSUME_1K, CONSUME_1K_6P];
 
 /// A closed-loop benchmark that keeps `in_flight` single-record produce requests outstanding, sending a new one after
 /// each response.
@@ -129,25 +138,14 @@ pub const CLUSTER_METADATA_ONE: Row = "3 nodes: metadata of one topic of many";
 pub const CLUSTER_COMMITS_RAW: Row = "3 nodes: commits, 24 groups, raw requests, 16 in flight each";
 pub const CLUSTER_FAILOVER: Row = "3 nodes: kill -9 of the controller, until a topic is created";
 pub const CLUSTER_WRITE_FAILOVER: Row = "3 nodes: kill -9 of the controller, until partitions accept writes";
-pub const CLUSTER_LATENCY: Row = "3 replicas: 1,000 msg/s, 100 B, acks=all";
 /// Replication factor of the topics that the cluster benchmarks produce to.
 pub const REPLICAS: u32 = 3;
 pub const CLUSTER_IDLE: Row = "3 nodes: per node, idle";
 pub const CLUSTER_USED: Row = "3 nodes: per node, after all benchmarks, many topics";
-pub const CLUSTER_CONSUME: [Row; 2] = ["3 replicas: consume 100 B, 6 p", "3 replicas: consume 1 KiB, 6 p"];
 
 pub const CLUSTER_COMMITS: [CommitRow; 2] = [
     CommitRow { name: "3 nodes: commits, 24 groups, librdkafka", groups: 24, in_flight: None },
     CommitRow { name: CLUSTER_COMMITS_RAW, groups: 24, in_flight: Some(16) },
-];
-
-pub const CLUSTER_PRODUCE_100B: Row = "3 replicas: 100 B, 6 p, acks=all";
-pub const CLUSTER_PRODUCE_1K: Row = "3 replicas: 1 KiB, 6 p, acks=all";
-
-pub const CLUSTER_PRODUCE: [ProduceRow; 3] = [
-    row(CLUSTER_PRODUCE_100B, Some(CLUSTER_CONSUME[0]), 100, 6, -1),
-    ProduceRow { idempotent: true, ..row("3 replicas: 100 B, 6 p, acks=all, idempotent", None, 100, 6, -1) },
-    row(CLUSTER_PRODUCE_1K, Some(CLUSTER_CONSUME[1]), 1024, 6, -1),
 ];
 
 /// A transaction benchmark in which `producers` producers, each with its own transactional ID, commit concurrently.
@@ -193,11 +191,17 @@ pub const LOADED_FAILOVER: FailoverRows = FailoverRows {
 pub const TRANSACTION_FAILOVER: Row = "kill -9 with 1,000 producers, until every producer has committed";
 
 /// A group of benchmarks that can be selected with `--sections`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Section {
-    Limits,
-    Produce,
+    Java,
+    Clients,
     Latency,
+    SlowDisk,
+    WideConsumer,
+    Tls,
+    Footprint,
+    Scale,
+    Limits,
     Window,
     Commits,
     Fetches,
@@ -210,59 +214,22 @@ pub enum Section {
 }
 
 impl Section {
-    pub const ALL: [Self; 12] = [
-        Self::Limits,
-        Self::Produce,
-        Self::Latency,
-        Self::Window,
-        Self::Commits,
-        Self::Fetches,
-        Self::Start,
-        Self::Partitions,
-        Self::Topics,
-        Self::Many,
-        Self::Cluster,
-        Self::Transactions,
-    ];
-
-    pub fn name(self) -> &'static str {
+    /// Returns the base name of the file that stores the section's raw data.
+    pub fn data_file(self) -> &'static str {
         match self {
-            Self::Limits => "limits",
-            Self::Produce => "produce",
+            Self::Java => "java",
+            Self::Clients => "clients",
             Self::Latency => "latency",
-            Self::Window => "window",
-            Self::Commits => "commits",
-            Self::Fetches => "fetches",
-            Self::Start => "start",
-            Self::Partitions => "partitions",
-            Self::Topics => "topics",
-            Self::Many => "many",
+            Self::SlowDisk => "slow-disk",
+            Self::WideConsumer => "wide-consumer",
+            Self::Tls => "tls",
+            Self::Footprint => "footprint",
+            Self::Scale => "scale",
+            Self::Limits | Self::Window | Self::Commits | Self::Fetches => "single-node",
+            Self::Start | Self::Partitions | Self::Topics | Self::Many => "single-node",
             Self::Cluster => "cluster",
             Self::Transactions => "transactions",
         }
-    }
-}
-
-impl fmt::Display for Section {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.pad(self.name())
-    }
-}
-
-/// The error for a name that is not in [`Section::ALL`].
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "unknown section {0:?}: expected one of limits, produce, latency, window, commits, fetches, start, partitions, \
-     topics, many, cluster, transactions"
-)]
-pub struct UnknownSection(String);
-
-impl FromStr for Section {
-    type Err = UnknownSection;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let found = Self::ALL.into_iter().find(|section| section.name() == text);
-        found.ok_or_else(|| UnknownSection(text.to_owned()))
     }
 }
 
@@ -273,10 +240,23 @@ pub struct Plan {
     pub rounds: u32,
     /// Number of initial rounds whose samples are discarded, so that the JVM's JIT compiler can warm up.
     pub warm_ups: u32,
-    /// Number of messages per produce benchmark with 100-byte messages. `messages_1k` applies to 1 KiB messages.
-    pub messages_100b: u64,
-    pub messages_1k: u64,
+    /// Time for which a producer sends as fast as it can. The measurement also includes the wait for the last
+    /// acknowledgment.
+    pub produce_duration: Duration,
+    /// Duration per node of the load that warms up Apache Kafka before the throughput and latency benchmarks.
+    pub produce_warm_up: Duration,
+    /// Duration of a latency measurement at a fixed rate, in whole seconds.
     pub latency_duration: Duration,
+    /// Number of partitions in the `wide-consumer` section.
+    pub assigned_partitions: u32,
+    /// Duration of a measurement in that section. Five seconds include exactly one automatic offset commit.
+    pub assigned_duration: Duration,
+    /// Number of bytes that each fetch measurement of the `tls` section reads.
+    pub fetched_bytes: u64,
+    /// The partition counts of the `scale` section. Apache Kafka runs only up to `kafka_partitions`, because it needs
+    /// minutes to create, load and delete more.
+    pub scale_partitions: &'static [u32],
+    pub kafka_partitions: u32,
     /// Number of requests per closed-loop benchmark with one request in flight. `pipelined_requests` applies with more
     /// in flight.
     pub serial_requests: u32,
@@ -317,9 +297,14 @@ impl Plan {
         Self {
             rounds: 3,
             warm_ups: 1,
-            messages_100b: 1_000_000,
-            messages_1k: 300_000,
-            latency_duration: Duration::from_secs(5),
+            produce_duration: Duration::from_millis(1500),
+            produce_warm_up: Duration::from_secs(30),
+            latency_duration: Duration::from_secs(2),
+            assigned_partitions: 10_000,
+            assigned_duration: Duration::from_secs(5),
+            fetched_bytes: 1_000_000_000,
+            scale_partitions: &[10, 100, 1_000, 10_000, 100_000],
+            kafka_partitions: 1_000,
             serial_requests: 2_000,
             pipelined_requests: 20_000,
             commit_duration: Duration::from_secs(4),
@@ -342,9 +327,14 @@ impl Plan {
         Self {
             rounds: 1,
             warm_ups: 0,
-            messages_100b: 50_000,
-            messages_1k: 20_000,
+            produce_duration: Duration::from_millis(200),
+            produce_warm_up: Duration::ZERO,
             latency_duration: Duration::from_secs(1),
+            assigned_partitions: 500,
+            assigned_duration: Duration::from_secs(1),
+            fetched_bytes: 50_000_000,
+            scale_partitions: &[10, 100],
+            kafka_partitions: 10,
             serial_requests: 200,
             pipelined_requests: 1_000,
             commit_duration: Duration::from_secs(1),
@@ -360,23 +350,5 @@ impl Plan {
             failovers: 1,
             failover_partitions: 100,
         }
-    }
-
-    pub fn messages(&self, size: u32) -> u64 {
-        if size >= 1024 { self.messages_1k } else { self.messages_100b }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn section_names_round_trip() {
-        for section in Section::ALL {
-            assert_eq!(section.name().parse::<Section>().expect("the name is valid"), section);
-        }
-        let error = "speed".parse::<Section>().expect_err("the name is unknown");
-        assert!(Section::ALL.iter().all(|section| error.to_string().contains(section.name())));
     }
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use rustix::process::{Pid, Signal, kill_process};
 
 /// Interval between checks of a wait condition. It limits the precision of the startup times.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -28,14 +28,12 @@ pub enum ToolError {
     Missing { program: String, field: String, output: String },
 }
 
-/// The result of running a tool: its combined stdout and stderr, whether it exited with status 0, and its CPU time in
-/// microseconds (10 ms resolution).
+/// The result of running a tool: its combined stdout and stderr, and whether it exited with status 0.
 #[derive(Debug)]
 pub struct ToolRun {
     pub program: String,
     pub output: String,
     pub success: bool,
-    pub cpu_us: f64,
 }
 
 impl ToolRun {
@@ -65,12 +63,11 @@ pub fn run_tool(command: &mut Command, timeout: Duration, output_file: &Path) ->
     let errors = output.try_clone().map_err(spawn_error)?;
     let child = command.stdin(Stdio::null()).stdout(output).stderr(errors).spawn().map_err(spawn_error)?;
     let mut child = ChildGuard::new(child);
-    if !child.exits_within(timeout) {
+    if !wait_until(timeout, || !child.is_alive()) {
         return Err(ToolError::Timeout { program, timeout });
     }
-    let cpu_us = ticks_us(child.id()).unwrap_or(0.0);
     let success = child.reap();
-    Ok(ToolRun { output: read_bounded(output_file), program, success, cpu_us })
+    Ok(ToolRun { output: read_bounded(output_file), program, success })
 }
 
 fn name_of(program: &OsStr) -> String {
@@ -103,13 +100,6 @@ impl ChildGuard {
     /// Returns true if the process is still running.
     pub fn is_alive(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
-    }
-
-    /// Waits up to `timeout` for the process to exit. The process is not reaped, so its `/proc` entry remains readable.
-    fn exits_within(&self, timeout: Duration) -> bool {
-        let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
-        let Some(pid) = pid(self.id()) else { return false };
-        wait_until(timeout, || !matches!(waitid(WaitId::Pid(pid), options), Ok(None)))
     }
 
     fn reap(&mut self) -> bool {
@@ -158,22 +148,6 @@ pub fn wait_until(timeout: Duration, mut done: impl FnMut() -> bool) -> bool {
     }
 }
 
-/// Returns the user plus system CPU time of a running or unreaped process, in microseconds (10 ms resolution).
-fn ticks_us(id: u32) -> Option<f64> {
-    let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
-    let ticks = stat_ticks(&stat)?;
-    Some(ticks as f64 * 1e6 / rustix::param::clock_ticks_per_second() as f64)
-}
-
-/// Returns `utime + stime` from a `/proc/PID/stat` line. The parenthesized command name can contain spaces.
-fn stat_ticks(stat: &str) -> Option<u64> {
-    let after_name = &stat[stat.rfind(')')? + 1..];
-    let mut fields = after_name.split_ascii_whitespace().skip(11);
-    let user: u64 = fields.next()?.parse().ok()?;
-    let system: u64 = fields.next()?.parse().ok()?;
-    Some(user + system)
-}
-
 /// Returns the resident set size of a process in bytes.
 pub fn rss_bytes(id: u32) -> Option<f64> {
     let status = std::fs::read_to_string(format!("/proc/{id}/status")).ok()?;
@@ -216,13 +190,6 @@ mod tests {
 
     fn temp_path(name: &str) -> PathBuf {
         std::env::temp_dir().join(format!("chronik-bench-{}-{name}", std::process::id()))
-    }
-
-    #[test]
-    fn parses_ticks_when_command_name_has_spaces_and_parentheses() {
-        let stat = "42 (a b) c) S 1 2 3 4 5 6 7 8 9 10 70 30 0 0 20 0 1";
-        assert_eq!(stat_ticks(stat), Some(100));
-        assert_eq!(stat_ticks("42 (truncated"), None);
     }
 
     #[test]

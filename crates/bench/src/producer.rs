@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use crate::wire::transactions::{ProducerIdAndEpoch, record_batch};
+use crate::wire::transactions::{ProducerIdAndEpoch, VALUE_BYTES, record_batch};
 use crate::wire::{Connection, WireError};
 
 /// The Java client's default `retry.backoff.ms`. It also applies to `CONCURRENT_TRANSACTIONS`, because the client's
@@ -110,7 +110,7 @@ impl Producer {
 
     /// Writes the transaction's records, and retries each one until it is acknowledged.
     fn produce(&mut self, deadline: Instant) -> Result<(), WireError> {
-        let batch = record_batch(self.identity);
+        let batch = record_batch(Some(self.identity), 1, VALUE_BYTES);
         let (mut pending, mut retries) = (self.partitions.clone(), 0);
         loop {
             let errors = self.send_batches(&mut pending, &batch);
@@ -148,8 +148,9 @@ impl Producer {
         let (mut errors, mut in_flight) = (Vec::new(), Vec::new());
         for (leader, partitions) in by_leader {
             let sent = leader.ok_or(WireError::UnknownNode).and_then(|leader| {
-                let send =
-                    |node: &mut Connection| node.start_produce(&self.transactional_id, &self.topic, &partitions, batch);
+                let send = |node: &mut Connection| {
+                    node.start_produce(Some(&self.transactional_id), &self.topic, &partitions, batch)
+                };
                 call(&mut self.connections, leader, send).map(|()| in_flight.push((leader, partitions)))
             });
             errors.extend(sent.err());

@@ -10,27 +10,17 @@ pub enum Broker {
     ChronikSync,
     /// Chronik with `flush.mode=async`, which acknowledges writes once they are in the page cache.
     ChronikAsync,
-    /// Tansu, another Kafka-compatible broker, with its in-memory storage engine.
-    Tansu,
+    /// The earlier Chronik build that `--previous` names, with default settings.
+    ChronikPrevious,
     /// Apache Kafka with default settings, which acknowledges writes once they are in the page cache.
     Kafka,
 }
 
 impl Broker {
-    pub const ALL: [Self; 4] = [Self::ChronikSync, Self::ChronikAsync, Self::Tansu, Self::Kafka];
+    pub const ALL: [Self; 4] = [Self::ChronikSync, Self::ChronikAsync, Self::ChronikPrevious, Self::Kafka];
 
     pub fn is_chronik(self) -> bool {
-        matches!(self, Self::ChronikSync | Self::ChronikAsync)
-    }
-
-    /// Returns true if this broker can run as a multi-node cluster.
-    pub fn supports_clustering(self) -> bool {
-        self != Self::Tansu
-    }
-
-    /// Returns true if this broker's data survives a restart.
-    pub fn is_persistent(self) -> bool {
-        self != Self::Tansu
+        self != Self::Kafka
     }
 }
 
@@ -42,7 +32,7 @@ impl fmt::Display for Broker {
 
 /// The error for a name that is not in [`Broker::ALL`].
 #[derive(Debug, thiserror::Error)]
-#[error("unknown broker {0:?}: expected one of chronik-sync, chronik-async, tansu, kafka")]
+#[error("unknown broker {0:?}: expected one of chronik-sync, chronik-async, chronik-previous, kafka")]
 pub struct UnknownBroker(String);
 
 impl FromStr for Broker {
@@ -55,11 +45,11 @@ impl FromStr for Broker {
 }
 
 /// The system that a result is attributed to: a broker configuration or the hardware baseline.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Subject {
     ChronikSync,
     ChronikAsync,
-    Tansu,
+    ChronikPrevious,
     Kafka,
     /// Apache Kafka on topics with `flush.messages=1`, which acknowledges writes after fsync.
     KafkaFlush,
@@ -68,12 +58,7 @@ pub enum Subject {
 }
 
 impl Subject {
-    /// Everything that results are reported for (the broker configurations and the hardware baseline), in the order in
-    /// which tables list them.
-    pub const ALL: [Self; 6] =
-        [Self::ChronikSync, Self::ChronikAsync, Self::Tansu, Self::Kafka, Self::KafkaFlush, Self::Machine];
-    /// The benchmarked Chronik configurations (sync and async flushing). Performance goals are evaluated for each of
-    /// them.
+    /// The benchmarked Chronik configurations (sync and async flushing).
     pub const CHRONIK: [Self; 2] = [Self::ChronikSync, Self::ChronikAsync];
 }
 
@@ -82,7 +67,7 @@ impl From<Broker> for Subject {
         match broker {
             Broker::ChronikSync => Self::ChronikSync,
             Broker::ChronikAsync => Self::ChronikAsync,
-            Broker::Tansu => Self::Tansu,
+            Broker::ChronikPrevious => Self::ChronikPrevious,
             Broker::Kafka => Self::Kafka,
         }
     }
@@ -93,7 +78,7 @@ impl fmt::Display for Subject {
         out.pad(match self {
             Self::ChronikSync => "chronik-sync",
             Self::ChronikAsync => "chronik-async",
-            Self::Tansu => "tansu",
+            Self::ChronikPrevious => "chronik-previous",
             Self::Kafka => "kafka",
             Self::KafkaFlush => "kafka-flush",
             Self::Machine => "machine",

@@ -1,12 +1,13 @@
 //! A minimal synchronous Kafka protocol client, for measurements that must exclude a client library's internal delays.
 
+pub mod fetch;
 pub mod transactions;
 
 use std::io::{Error, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// Timeout for connecting and for each socket read.
+/// Timeout for connecting and for each socket read or write.
 const IO_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum response size. The metadata of 10,000 topics is less than 1 MB.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
@@ -40,6 +41,8 @@ pub struct Metadata {
     pub error: i16,
     /// The smallest ISR size among the partitions of the first topic.
     pub min_isr_size: i32,
+    /// Whether every partition of the first topic is led by its preferred replica.
+    pub has_preferred_leaders: bool,
     /// The leader's address for each partition of the first topic, or `None` if the partition has no leader.
     pub leaders: Vec<Option<SocketAddr>>,
 }
@@ -48,6 +51,7 @@ pub struct Metadata {
 struct PartitionMetadata {
     index: i32,
     leader: i32,
+    preferred_leader: i32,
     isr_size: i32,
 }
 
@@ -69,9 +73,22 @@ impl Connection {
             let stream = TcpStream::connect_timeout(&address, IO_TIMEOUT)?;
             stream.set_nodelay(true)?;
             stream.set_read_timeout(Some(IO_TIMEOUT))?;
+            stream.set_write_timeout(Some(IO_TIMEOUT))?;
             Ok(stream)
         };
         open().map(|stream| Self { address, stream }).map_err(|source| WireError::Io { address, source })
+    }
+
+    /// Returns a second handle to the connection, so that another thread can read the responses.
+    ///
+    /// # Errors
+    /// Fails if the socket cannot be duplicated.
+    pub fn try_clone(&self) -> Result<Self, WireError> {
+        let address = self.address;
+        self.stream
+            .try_clone()
+            .map(|stream| Self { address, stream })
+            .map_err(|source| WireError::Io { address, source })
     }
 
     /// Creates a topic with one partition and replication factor 1.
@@ -122,7 +139,9 @@ impl Connection {
             let min_isr_size = partitions.iter().map(|partition| partition.isr_size).min().unwrap_or(0);
             let address_of = |leader| nodes.iter().find(|(id, _)| *id == leader)?.1;
             let leaders = partitions.iter().map(|partition| address_of(partition.leader)).collect();
-            Some(Metadata { brokers, topics, error, min_isr_size, leaders })
+            let has_preferred_leaders =
+                partitions.iter().all(|partition| partition.leader == partition.preferred_leader);
+            Some(Metadata { brokers, topics, error, min_isr_size, has_preferred_leaders, leaders })
         })
     }
 
@@ -143,6 +162,14 @@ impl Connection {
             Some((code, Quorum { leader, voters: voters.saturating_sub(1) }))
         })?;
         self.check_error_code(code).map(|()| quorum)
+    }
+
+    /// Requests a preferred leader election for all partitions. Only the metadata shows whether it succeeded.
+    ///
+    /// # Errors
+    /// Fails if no response arrives.
+    pub fn elect_preferred_leaders(&mut self) -> Result<(), WireError> {
+        self.send(Request::new(43, 0).i32(-1).i32(20_000)).map(drop)
     }
 
     /// Sets a topic config with `IncrementalAlterConfigs`, or deletes it if `value` is `None`.
@@ -223,6 +250,10 @@ impl Request {
         self.append(&value.to_be_bytes())
     }
 
+    fn i64(self, value: i64) -> Self {
+        self.append(&value.to_be_bytes())
+    }
+
     /// Appends a string with a 16-bit length prefix. The length is not checked because all names used here are short.
     fn string(self, string: &str) -> Self {
         self.i16(string.len() as i16).append(string.as_bytes())
@@ -268,6 +299,10 @@ impl ResponseReader<'_> {
         self.bytes().map(i32::from_be_bytes)
     }
 
+    fn i64(&mut self) -> Option<i64> {
+        self.bytes().map(i64::from_be_bytes)
+    }
+
     /// Reads a node's ID, host and port. The address is `None` if the host is not an IP address.
     fn read_node(&mut self) -> Option<(i32, Option<SocketAddr>)> {
         let (id, length) = (self.i32()?, usize::try_from(self.i16()?).unwrap_or(0));
@@ -281,11 +316,11 @@ impl ResponseReader<'_> {
         const INT32_SIZE: usize = 4;
         self.skip(2)?;
         let (index, leader) = (self.i32()?, self.i32()?);
-        let replicas = self.i32()?;
-        self.skip(INT32_SIZE * usize::try_from(replicas).ok()?)?;
+        let (replicas, preferred_leader) = (self.i32()?, self.i32()?);
+        self.skip(INT32_SIZE * usize::try_from(replicas - 1).ok()?)?;
         let isr_size = self.i32()?;
         self.skip(INT32_SIZE * usize::try_from(isr_size).ok()?)?;
-        Some(PartitionMetadata { index, leader, isr_size })
+        Some(PartitionMetadata { index, leader, preferred_leader, isr_size })
     }
 
     /// Skips a nullable string.
@@ -328,7 +363,10 @@ mod tests {
         response.extend([0, 0, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 2, 0, 0, 0, 7, 0, 0, 0, 8, 0, 0, 0, 1, 0, 0, 0, 7]);
         let metadata = connection_returning(&response).metadata(None).expect("the response is complete");
         let leaders = vec![Some("[::1]:9092".parse().expect("the address is valid"))];
-        assert_eq!(metadata, Metadata { brokers: 1, topics: 2, error: 3, min_isr_size: 1, leaders });
+        assert_eq!(
+            metadata,
+            Metadata { brokers: 1, topics: 2, error: 3, min_isr_size: 1, has_preferred_leaders: true, leaders }
+        );
         let truncated = connection_returning(&response[..response.len() - 1]).metadata(None);
         assert!(matches!(truncated, Err(WireError::Truncated { .. })), "{truncated:?}");
     }

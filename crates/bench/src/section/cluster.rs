@@ -8,15 +8,14 @@ use std::time::{Duration, Instant};
 use crate::bench::{Bench, MeasureError};
 use crate::cluster::{Cluster, NODES};
 use crate::plan::{
-    CLUSTER_COMMITS, CLUSTER_CREATE, CLUSTER_CREATE_FORWARDED, CLUSTER_FAILOVER, CLUSTER_IDLE, CLUSTER_LATENCY,
-    CLUSTER_METADATA, CLUSTER_METADATA_ONE, CLUSTER_PRODUCE, CLUSTER_USED, CLUSTER_WRITE_FAILOVER, REPLICAS,
+    CLUSTER_COMMITS, CLUSTER_CREATE, CLUSTER_CREATE_FORWARDED, CLUSTER_FAILOVER, CLUSTER_IDLE, CLUSTER_METADATA,
+    CLUSTER_METADATA_ONE, CLUSTER_USED, CLUSTER_WRITE_FAILOVER, REPLICAS,
 };
 use crate::process::wait_until;
 use crate::results::{Metric, Row};
+use crate::section::commits;
 use crate::section::limits::percentiles;
 use crate::section::start::IDLE_DELAY;
-use crate::section::window::FLUSH_EVERY_MESSAGE;
-use crate::section::{commits, latency, produce};
 use crate::subject::Broker;
 use crate::under_test::{flush_subject_for, sync_page_cache};
 use crate::wire::Connection;
@@ -38,10 +37,10 @@ type MeasureResult = Result<Vec<(Metric, f64)>, MeasureError>;
 /// benchmarks.
 pub fn run(bench: &mut Bench) {
     for round in 0..bench.plan.rounds {
-        for broker in bench.broker_order(round).into_iter().filter(|broker| broker.supports_clustering()) {
+        for broker in bench.broker_order(round) {
             eprintln!("bench: round {round} of the cluster section, {broker}");
             if let Err(error) = run_steady_state(bench, broker) {
-                bench.results.add_failure(format!("{broker}, three nodes: {error}"));
+                bench.record_failure(format!("{broker}, three nodes: {error}"));
             }
             if let Err(error) = run_failovers(bench, broker) {
                 bench.record(CLUSTER_FAILOVER, broker, Err(error));
@@ -57,12 +56,8 @@ fn run_steady_state(bench: &mut Bench, broker: Broker) -> Result<(), MeasureErro
     bench.run_rounds(1, |bench, pass| {
         run_topic_creation(bench, &cluster, pass);
         run_offset_commits(bench, &cluster, pass);
-        run_produce(bench, &cluster, pass);
-        let topic = create_topics(bench, &cluster, &format!("latency-{pass}"), 1, 1, REPLICAS, None);
-        let result = topic.and_then(|topic| latency::measure(bench, &cluster.target(), "-1", &topic));
-        bench.record(CLUSTER_LATENCY, broker, result);
     });
-    create_topics(bench, &cluster, "many", bench.plan.many_topics, 1, 1, None)?;
+    create_topics(bench, &cluster, "many", bench.plan.many_topics, 1, 1)?;
     bench.run_rounds(1, |bench, _| {
         for (row, topic) in [(CLUSTER_METADATA, None), (CLUSTER_METADATA_ONE, Some("many-0"))] {
             let result = measure_metadata(bench, &cluster, topic);
@@ -134,12 +129,10 @@ pub fn create_topics(
     topics: u32,
     partitions: u32,
     replicas: u32,
-    setting: Option<&str>,
 ) -> Result<String, MeasureError> {
     let (bootstrap, count) = (cluster.target().bootstrap, topics.to_string());
     let (partitions, replicas) = (partitions.to_string(), replicas.to_string());
-    let mut args = vec!["create", &bootstrap, prefix, &count, &partitions, &replicas, "100"];
-    args.extend(setting);
+    let args = ["create", &bootstrap, prefix, &count, &partitions, &replicas, "100"];
     let output = bench.client.probe(&args, CREATE_TIMEOUT)?;
     if !output.complete {
         return Err(MeasureError::Incomplete { line: output.fields.line().to_owned() });
@@ -154,7 +147,7 @@ pub fn create_topics(
 fn run_offset_commits(bench: &mut Bench, cluster: &Cluster, pass: u32) {
     for (index, row) in CLUSTER_COMMITS.iter().enumerate() {
         let run_benchmark = |bench: &Bench, name: &str| {
-            let topic = create_topics(bench, cluster, &format!("{name}-{pass}-{index}"), 1, 1, 1, None)?;
+            let topic = create_topics(bench, cluster, &format!("{name}-{pass}-{index}"), 1, 1, 1)?;
             commits::measure(bench, &cluster.target(), row, &topic)
         };
         let result = run_benchmark(bench, "commits");
@@ -172,23 +165,6 @@ fn with_synced_offsets(cluster: &Cluster, run_benchmark: impl FnOnce() -> Measur
     let result = run_benchmark();
     node.alter_topic_config(OFFSETS_TOPIC, "flush.messages", None)?;
     result
-}
-
-/// Runs the produce benchmarks and reads the records back.
-fn run_produce(bench: &mut Bench, cluster: &Cluster, pass: u32) {
-    for (index, row) in CLUSTER_PRODUCE.iter().enumerate() {
-        let run_benchmark = |bench: &Bench, name: &str, setting| {
-            let name = format!("{name}-{pass}-{index}");
-            let topic = create_topics(bench, cluster, &name, 1, row.partitions, REPLICAS, setting)?;
-            produce::measure(bench, &cluster.target(), row, &topic)
-        };
-        let result = run_benchmark(bench, "produce", None);
-        produce::record(bench, row, cluster.broker(), result);
-        if let Some(flush_subject) = flush_subject_for(cluster.broker()) {
-            let result = run_benchmark(bench, "produce-flush", Some(FLUSH_EVERY_MESSAGE));
-            produce::record(bench, row, flush_subject, result);
-        }
-    }
 }
 
 /// Measures the latency of metadata requests to each node, for one topic or, if `topic` is `None`, for all topics.
@@ -215,7 +191,7 @@ fn run_failovers(bench: &mut Bench, broker: Broker) -> Result<(), MeasureError> 
     let mut cluster = Cluster::launch(bench, broker, "failover", NODES)?;
     let partitions = bench.plan.partitions_per_topic;
     let topics = bench.plan.failover_partitions.div_ceil(partitions);
-    create_topics(bench, &cluster, FAILOVER_TOPIC_PREFIX, topics, partitions, REPLICAS, None)?;
+    create_topics(bench, &cluster, FAILOVER_TOPIC_PREFIX, topics, partitions, REPLICAS)?;
     fill(bench, &cluster.target().bootstrap, FAILOVER_TOPIC_PREFIX, topics)?;
     for count in 0..2 * bench.plan.failovers {
         let node_index = cluster.controller()?;

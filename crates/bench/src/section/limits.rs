@@ -1,4 +1,4 @@
-//! Measures hardware and client baselines without a broker. They run in the same rounds as the broker benchmarks so
+//! Measures hardware baselines without a broker. They run in the same rounds as the broker benchmarks so
 //! that conditions are comparable.
 
 use std::fs::OpenOptions;
@@ -8,35 +8,25 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::bench::{Bench, MeasureError};
-use crate::client::ProduceParams;
-use crate::plan::{CEILING_1K, CEILING_100B, CEILING_IDEMPOTENT, PING_PONG, SYNC_RATE};
-use crate::results::{Metric, Row};
+use crate::bench::Bench;
+use crate::plan::{PING_PONG, SYNC_RATE};
+use crate::results::Metric;
 use crate::subject::Subject;
 
 const SYNC_DURATION: Duration = Duration::from_secs(1);
 const PING_PONGS: usize = 20_000;
 
-/// Measures fsync rate, loopback round-trip time and maximum client throughput.
+/// Measures the fsync rate and the loopback round-trip time.
 pub fn round(bench: &mut Bench) {
-    crate::under_test::sync_page_cache();
-    let sync = sync_rate(&bench.tools.root().join("sync.probe"));
-    record_baseline(bench, SYNC_RATE, sync);
-    let ping = ping_pong();
-    record_baseline(bench, PING_PONG, ping);
-    for (row, size, idempotent) in
-        [(CEILING_100B, 100, false), (CEILING_IDEMPOTENT, 100, true), (CEILING_1K, 1024, false)]
-    {
-        let result = measure_client_limit(bench, size, idempotent);
-        bench.record(row, Subject::Machine, result);
-    }
+    record_sync_rate(bench);
+    bench.record(PING_PONG, Subject::Machine, ping_pong().map_err(Into::into));
 }
 
-fn record_baseline(bench: &mut Bench, row: Row, result: std::io::Result<Vec<(Metric, f64)>>) {
-    match result {
-        Ok(samples) => bench.record(row, Subject::Machine, Ok(samples)),
-        Err(error) => bench.results.add_failure(format!("{row}: {error}")),
-    }
+/// Measures the rate and the latency of fsyncs on the disk that holds the brokers' data.
+pub fn record_sync_rate(bench: &mut Bench) {
+    crate::under_test::sync_page_cache();
+    let result = sync_rate(&bench.tools.root().join("sync.probe"));
+    bench.record(SYNC_RATE, Subject::Machine, result.map_err(Into::into));
 }
 
 /// Measures the rate and latency of appending 4 KiB blocks to a new file, with an fdatasync after each block.
@@ -97,23 +87,6 @@ pub fn percentiles(mut latencies: Vec<Duration>) -> (f64, f64) {
         latencies.get(rank).map_or(0.0, |latency| latency.as_secs_f64() * 1e3)
     };
     (at(50), at(99))
-}
-
-fn measure_client_limit(bench: &Bench, size: u32, idempotent: bool) -> Result<Vec<(Metric, f64)>, MeasureError> {
-    let messages = bench.plan.messages(size);
-    // librdkafka requires `acks=all` for an idempotent producer.
-    let acks = if idempotent { -1 } else { 1 };
-    let params = ProduceParams { topic: "ceiling", size, messages, partitions: 1, acks, idempotent, lz4: false };
-    let stats = bench.client.produce_to_mock(&params)?;
-    if stats.delivered < messages {
-        return Err(MeasureError::Undelivered { sent: messages, failed: messages - stats.delivered });
-    }
-    let rate = messages as f64 * 1e6 / stats.elapsed_us;
-    Ok(vec![
-        (Metric::Rate, rate),
-        (Metric::Megabytes, rate * f64::from(size) / 1e6),
-        (Metric::ClientCpu, stats.cpu_us / messages as f64),
-    ])
 }
 
 #[cfg(test)]

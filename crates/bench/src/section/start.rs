@@ -15,14 +15,10 @@ pub const IDLE_DELAY: Duration = Duration::from_secs(1);
 const READY_TIMEOUT: Duration = Duration::from_secs(130);
 const CREATE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Benchmarks the startup of each broker with an empty data directory. Brokers that store data on disk are also
-/// measured with existing topics.
+/// Benchmarks the startup of each broker with an empty data directory and with existing topics.
 pub fn run(bench: &mut Bench) {
     let mut filled = Vec::new();
     for broker in bench.brokers.clone() {
-        if !broker.is_persistent() {
-            continue;
-        }
         match with_topics(bench, broker, bench.plan.topics) {
             Ok(setup) => filled.push(setup),
             Err(error) => bench.record(START_TOPICS, broker, Err(error)),

@@ -32,16 +32,16 @@ const CONNECT_INTERVAL: Duration = Duration::from_millis(1);
 const RAMP_UP: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs the benchmarks on one node and then on three, for each broker that supports both.
+/// Runs the benchmarks on one node and then on three.
 pub fn run(bench: &mut Bench) {
     // 1,000 producers need 3,000 sockets. If the limit cannot be raised, the failed connections report it.
     let limit = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
     for (nodes, rows) in [(1, &TRANSACTIONS), (NODES, &CLUSTER_TRANSACTIONS)] {
-        for broker in bench.brokers.clone().into_iter().filter(|broker| broker.supports_clustering()) {
+        for broker in bench.brokers.clone() {
             eprintln!("bench: transactions on {nodes} node(s), {broker}");
             if let Err(error) = run_cluster(bench, broker, nodes, rows) {
-                bench.results.add_failure(format!("{broker}, transactions on {nodes} node(s): {error}"));
+                bench.record_failure(format!("{broker}, transactions on {nodes} node(s): {error}"));
             }
         }
     }
@@ -104,7 +104,7 @@ fn run_failovers(bench: &mut Bench, cluster: &mut Cluster) -> Result<(), Measure
     for kill in 0..kills {
         // Every kill has new topics, so that the controller leads a third of their partitions.
         let (probed, loaded) = (format!("probed-{kill}"), format!("loaded-{kill}"));
-        create_topics(bench, cluster, &probed, 1, bench.plan.partitions_per_topic, REPLICAS, None)?;
+        create_topics(bench, cluster, &probed, 1, bench.plan.partitions_per_topic, REPLICAS)?;
         fill(bench, &cluster.target().bootstrap, &probed, 1)?;
         sync_page_cache();
         let load = (kill % 2 == 0).then(|| Load::start(bench, cluster, &loaded, FAILOVER_PRODUCERS)).transpose()?;
@@ -154,7 +154,7 @@ impl Load {
     /// Creates the topic and connects all producers, and then starts the load.
     fn start(bench: &Bench, cluster: &Cluster, name: &str, producers: u32) -> Result<Self, MeasureError> {
         let nodes = cluster.addresses();
-        let topic = create_topics(bench, cluster, name, 1, TRANSACTION_TOPIC_PARTITIONS, nodes.len() as u32, None)?;
+        let topic = create_topics(bench, cluster, name, 1, TRANSACTION_TOPIC_PARTITIONS, nodes.len() as u32)?;
         sync_page_cache();
         let connect = |index| {
             let (nodes, topic) = (nodes.clone(), topic.clone());
@@ -222,7 +222,7 @@ fn read_committed(bench: &Bench, bootstrap: SocketAddr, topic: &str, acked: u64)
     if [read.number("records")?, read.number("bytes")?, read.number("repeats")?] == [acked as f64, bytes as f64, 0.0] {
         return Ok(());
     }
-    Err(MeasureError::ReadBackMismatch { acked, bytes, read: read.line().to_owned() })
+    Err(MeasureError::ReadBackMismatch { acked, read: read.line().to_owned() })
 }
 
 fn join<T>(thread: JoinHandle<T>) -> T {

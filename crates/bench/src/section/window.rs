@@ -6,11 +6,11 @@ use std::time::Duration;
 use crate::bench::{Bench, MeasureError};
 use crate::plan::{WINDOWS, WindowRow};
 use crate::results::Metric;
-use crate::section::produce::read_back;
+use crate::topic::Topic;
 use crate::under_test::{BrokerUnderTest, flush_subject_for, sync_page_cache};
 
 /// The topic config that makes Apache Kafka fsync before it acknowledges a write.
-pub const FLUSH_EVERY_MESSAGE: &str = "flush.messages=1";
+const FLUSH_EVERY_MESSAGE: &str = "flush.messages=1";
 
 /// Runs every closed-loop benchmark once against every broker, and against Apache Kafka also with `flush.messages=1`.
 pub fn round(bench: &mut Bench, brokers: &mut [BrokerUnderTest], round: u32) {
@@ -48,7 +48,8 @@ fn measure(
         return Err(MeasureError::Incomplete { line: output.fields.line().to_owned() });
     }
     // The benchmark client sends one extra, untimed record to establish the connection.
-    read_back(bench, &bootstrap, &topic, 1, u64::from(count) + 1, row.size)?;
+    Topic { name: topic, nodes: vec![broker.process.address()], partitions: vec![0], acked: u64::from(count) + 1 }
+        .read_back()?;
     let fields = &output.fields;
     let acked = fields.number("acked")?;
     Ok(vec![

@@ -1,12 +1,14 @@
 //! The requests of a transactional producer in transaction version 2 (KIP-890), in which a Produce request adds its
-//! partitions to the transaction and every EndTxn raises the producer epoch.
+//! partitions to the transaction and every EndTxn raises the producer epoch. Plain producers send the
+//! same Produce requests without a transactional ID.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::{Connection, Request, ResponseReader, WireError};
 
-/// Size of the value of each record, in bytes.
+/// Size of the value of each record in a transaction, in bytes.
 pub const VALUE_BYTES: usize = 100;
 /// The Java client's default `transaction.timeout.ms`.
 const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
@@ -72,13 +74,17 @@ impl Connection {
     /// Fails if the request cannot be written.
     pub fn start_produce(
         &mut self,
-        transactional_id: &str,
+        transactional_id: Option<&str>,
         topic: &str,
         partitions: &[i32],
         batch: &[u8],
     ) -> Result<(), WireError> {
         // Version 12 is the first that adds partitions to the transaction.
-        let request = Request::new(0, 12).i8(0).compact_string(transactional_id).i16(-1).i32(PRODUCE_TIMEOUT_MS);
+        let request = match transactional_id {
+            Some(id) => Request::new(0, 12).i8(0).compact_string(id),
+            None => Request::new(0, 12).i8(0).varint(0),
+        };
+        let request = request.i16(-1).i32(PRODUCE_TIMEOUT_MS);
         let mut request = request.varint(2).compact_string(topic).varint(partitions.len() + 1);
         for partition in partitions {
             request = request.i32(*partition).varint(batch.len() + 1).append(batch).i8(0);
@@ -93,9 +99,8 @@ impl Connection {
     pub fn finish_produce(&mut self, partitions: &[i32]) -> Result<Vec<Result<(), WireError>>, WireError> {
         let response = self.read_response()?;
         self.read(&response, |fields| {
-            let codes = read_produce_response(fields)?;
-            let find = |partition: &i32| codes.iter().find(|(index, _)| index == partition);
-            partitions.iter().map(|partition| Some(self.check_error_code(find(partition)?.1))).collect()
+            let codes: BTreeMap<_, _> = read_produce_response(fields)?.into_iter().collect();
+            partitions.iter().map(|partition| Some(self.check_error_code(*codes.get(partition)?))).collect()
         })
     }
 
@@ -106,23 +111,34 @@ impl Connection {
             fields.skip_tagged_fields()?;
             fields.skip(4)?;
             let code = fields.i16()?;
-            Some((code, ProducerIdAndEpoch { id: fields.bytes().map(i64::from_be_bytes)?, epoch: fields.i16()? }))
+            Some((code, ProducerIdAndEpoch { id: fields.i64()?, epoch: fields.i16()? }))
         })?;
         self.check_error_code(code).map(|()| producer)
     }
 }
 
-/// Returns a transactional record batch with one record. Its sequence number is 0, because each transaction has a new
+/// Returns a batch of `records` records, each with a value of `value_bytes`. The values start with the current Unix
+/// time in microseconds, in native byte order, from which a consumer can compute the end-to-end latency.
+///
+/// With a `producer`, the batch is transactional. Its sequence number is then 0, because each transaction has a new
 /// epoch and writes one batch to a partition.
-pub fn record_batch(producer: ProducerIdAndEpoch) -> Vec<u8> {
+pub fn record_batch(producer: Option<ProducerIdAndEpoch>, records: usize, value_bytes: usize) -> Vec<u8> {
     const TRANSACTIONAL: i16 = 0x10;
     const MAGIC: i8 = 2;
     let empty = || Request(Vec::new());
-    // Records use zigzag varints, which encode a length as twice its value, and the null key as 1.
-    let record = empty().append(&[0, 0, 0, 1]).varint(2 * VALUE_BYTES).append(&[b'x'; VALUE_BYTES]).i8(0).0;
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
-    let header = empty().i16(TRANSACTIONAL).i32(0).i64(now_ms).i64(now_ms).producer(producer).i32(0).i32(1);
-    let checked = header.varint(2 * record.len()).append(&record).0;
+    let now_us = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as i64;
+    let mut value = now_us.to_ne_bytes().to_vec();
+    value.resize(value_bytes, b'x');
+    let (attributes, sequence) = if producer.is_some() { (TRANSACTIONAL, 0) } else { (0, -1) };
+    let header = empty().i16(attributes).i32(records as i32 - 1).i64(now_us / 1000).i64(now_us / 1000);
+    let mut batch = header.producer(producer.unwrap_or(ProducerIdAndEpoch::NONE)).i32(sequence).i32(records as i32);
+    for offset_delta in 0..records {
+        // Records use zigzag varints, which encode a number as twice its value, and the null key as 1.
+        let record =
+            empty().append(&[0, 0]).varint(2 * offset_delta).i8(1).varint(2 * value_bytes).append(&value).i8(0);
+        batch = batch.varint(2 * record.0.len()).append(&record.0);
+    }
+    let checked = batch.0;
     let prefix = empty().i64(0).i32(4 + 1 + 4 + checked.len() as i32).i32(-1).i8(MAGIC);
     prefix.append(&crc32c::crc32c(&checked).to_be_bytes()).append(&checked).0
 }
@@ -148,10 +164,6 @@ fn read_produce_response(fields: &mut ResponseReader<'_>) -> Option<Vec<(i32, i1
 }
 
 impl Request {
-    fn i64(self, value: i64) -> Self {
-        self.append(&value.to_be_bytes())
-    }
-
     fn producer(self, producer: ProducerIdAndEpoch) -> Self {
         self.i64(producer.id).i16(producer.epoch)
     }
