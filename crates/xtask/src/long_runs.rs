@@ -149,15 +149,31 @@ fn long_tests(path: &str) -> Vec<String> {
     [path, "-m", "long", "--capture=no"].map(str::to_owned).into()
 }
 
-/// Benchmarks the `dist` build, unless `args` name a binary, against other brokers.
+/// Returns the names of the client programs that the benchmarks in `args` need, if any. An empty list means all.
+fn benchmark_clients(args: &[String]) -> Option<&'static [&'static str]> {
+    let has = |prefix: &str| args.iter().any(|arg| arg.starts_with(prefix));
+    let selects =
+        |section| !has("--sections") || args.iter().any(|arg| arg.split([',', '=']).any(|word| word == section));
+    if has("--help") || has("--client") {
+        None
+    } else if has("first-record") {
+        Some(&[])
+    } else if selects("clients") {
+        Some(&["java", "franz-go", "kafkajs"])
+    } else {
+        selects("java").then_some(&["java"])
+    }
+}
+
+/// Benchmarks the `dist` build, unless `args` name a binary, against Apache Kafka.
 pub fn bench(args: &[String]) -> Result<(), Failed> {
     let mut command = cargo(&["run", "--quiet", "--release", "--package", "chronik-bench", "--"]);
     command.args(args);
     if !args.iter().any(|arg| arg.starts_with("--chronik") || arg == "--help") {
         command.arg("--chronik").arg(system::optimized_broker("dist")?);
     }
-    if args.first().is_some_and(|subcommand| subcommand == "first-record") {
-        let clients = output(python::test_tool("python")?.args(["-m", "system.harness.programs"]))?;
+    if let Some(names) = benchmark_clients(args) {
+        let clients = output(python::test_tool("python")?.args(["-m", "system.harness.programs"]).args(names))?;
         command.args(clients.lines().flat_map(|client| ["--client", client]));
     }
     run(&mut command)

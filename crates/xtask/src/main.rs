@@ -71,7 +71,7 @@ enum Task {
     AuthTiming(Arguments),
     /// Run the Kafka clients' own test suites and record the results in docs/compatibility.md
     Compat(compat::Options),
-    /// Benchmark Chronik against other brokers
+    /// Benchmark Chronik against Apache Kafka and an earlier build
     Bench(Arguments),
 }
 

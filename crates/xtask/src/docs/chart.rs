@@ -13,19 +13,20 @@ const BAR_HEIGHT: i32 = 18;
 const GROUP_GAP: i32 = 14;
 const BAR_START: i32 = 280;
 const MAX_BAR_LENGTH: i32 = 430;
-const LEGEND_ENTRY_WIDTH: i32 = 220;
+const MAX_LEGEND_ENTRY_WIDTH: i32 = 220;
 
-/// One color per series, from the Okabe-Ito palette, which color-blind readers can distinguish.
-const COLORS: [RGBColor; 3] = [RGBColor(0, 114, 178), RGBColor(86, 180, 233), RGBColor(230, 159, 0)];
+/// The name and the color of the bars that have the same position in each group.
+pub type Series = (&'static str, RGBColor);
 
 /// A labeled group of bars, with one value and its caption for each series.
-pub struct Group<'a> {
-    pub label: &'a str,
+pub struct Group {
+    pub label: String,
     pub bars: Vec<(f64, String)>,
 }
 
 /// Returns the SVG text of a chart. All bars share one linear scale that starts at zero.
-pub fn bar_chart(title: &str, series: [&str; 3], groups: &[Group<'_>]) -> Result<String, Failed> {
+pub fn bar_chart(title: &str, series: &[Series], groups: &[Group]) -> Result<String, Failed> {
+    let legend_entry_width = MAX_LEGEND_ENTRY_WIDTH.min(WIDTH / series.len().max(1) as i32);
     let group_height = BAR_HEIGHT * series.len() as i32 + GROUP_GAP;
     let height = HEADER_HEIGHT + group_height * groups.len() as i32;
     let largest =
@@ -40,13 +41,13 @@ pub fn bar_chart(title: &str, series: [&str; 3], groups: &[Group<'_>]) -> Result
         };
         area.fill(&WHITE)?;
         area.draw_text(title, &font(19), (MARGIN, MARGIN))?;
-        for (index, (name, color)) in (0..).zip(series.into_iter().zip(COLORS)) {
-            bar(MARGIN + index * LEGEND_ENTRY_WIDTH, 2 * MARGIN, BAR_HEIGHT, color, name)?;
+        for (index, &(name, color)) in (0..).zip(series) {
+            bar(MARGIN + index * legend_entry_width, 2 * MARGIN, BAR_HEIGHT, color, name)?;
         }
         for (index, group) in (0..).zip(groups) {
             let top = HEADER_HEIGHT + index * group_height;
-            area.draw_text(group.label, &font(15), (MARGIN, top + (group_height - GROUP_GAP) / 2))?;
-            for (row, ((value, caption), color)) in (0..).zip(group.bars.iter().zip(COLORS)) {
+            area.draw_text(&group.label, &font(15), (MARGIN, top + (group_height - GROUP_GAP) / 2))?;
+            for (row, ((value, caption), &(_, color))) in (0..).zip(group.bars.iter().zip(series)) {
                 let length = (value / largest * f64::from(MAX_BAR_LENGTH)).ceil() as i32;
                 bar(BAR_START, top + row * BAR_HEIGHT, length, color, caption)?;
             }
@@ -63,8 +64,8 @@ mod tests {
 
     #[test]
     fn bar_lengths_are_proportional_to_their_values() {
-        let groups = [Group { label: "a & b", bars: vec![(2.0, "2".into()), (1.0, "1".into())] }];
-        let svg = bar_chart("title", ["x", "y", "z"], &groups).expect("can be drawn");
+        let groups = [Group { label: "a & b".into(), bars: vec![(2.0, "2".into()), (1.0, "1".into())] }];
+        let svg = bar_chart("title", &[("x", RED), ("y", BLUE)], &groups).expect("can be drawn");
         for length in [MAX_BAR_LENGTH, MAX_BAR_LENGTH / 2] {
             assert!(svg.contains(&format!("width=\"{length}\"")), "{svg}");
         }
