@@ -124,7 +124,7 @@ macro_rules! smoke_tests {
     };
 }
 
-smoke_tests! { frame request response message records storage metadata metadata_log peer config authentication backup }
+smoke_tests! { frame request response message records storage journal metadata metadata_log peer config authentication backup }
 
 #[test]
 fn every_target_has_a_smoke_test() {

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 from kafka.protocol.consumer import OffsetCommitRequest
 
-from system.chaos.files import Corruption, SavedDirectory, corruptions
+from system.chaos.files import UNJOURNALED_BYTES, Corruption, SavedDirectory, corruptions
 from system.chaos.history import COMPACTED, TopicHistory
 from system.chaos.outages import SETTINGS, lose_power, power_loss_disk, start_node_1_first, stop_cleanly
 from system.harness import wire
@@ -149,6 +149,8 @@ def fill(cluster: Cluster) -> list[TopicHistory]:
     write_half_segment()
     roll()
     write_half_segment()
+    # A power loss leaves the batches up to this one in the last segment, and the later ones only in the journal.
+    orders.write_unique(client, 1, UNJOURNALED_BYTES)
     write_half_segment()
     last_closed = table.batches[-BATCHES_PER_SEGMENT].offset
     superseded = {offset for offset in range(last_closed - 1) if table.records[offset][0] == b"overwritten"}

@@ -11,6 +11,8 @@ from pathlib import Path
 
 HEADER_BYTES = 61
 """The size of a record batch header."""
+UNJOURNALED_BYTES = 140_000
+"""The size of a value that is too large for the journal, so that its segment is flushed before it is acknowledged."""
 UNCHECKED_FIELDS = {"base offset": 7, "length": 11, "leader epoch": 15}
 """The position of the lowest byte of each batch header field that the CRC does not cover."""
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import pytest
 
-from system.chaos.files import SavedDirectory, batch_ranges, flip_in_batch
+from system.chaos.files import UNJOURNALED_BYTES, SavedDirectory, batch_ranges, flip_in_batch
 from system.chaos.history import COMPACTED, TopicHistory
 from system.chaos.outages import (
     SETTINGS,
@@ -51,7 +51,11 @@ def test_power_loss_and_a_flipped_bit_on_the_leader_lose_no_records(start_cluste
     orders = TopicHistory(client, "orders", cluster.nodes)
     for _ in range(100):
         orders.write_unique(client, 10)
+    orders.write_unique(client, 1, UNJOURNALED_BYTES)
     lose_power(cluster)
+    # The last batch has flushed the segment. The journal is deleted, because its replay would repair the bit.
+    for journal in cluster[1].data.glob("*.journal"):
+        journal.unlink()
     (segment,) = cluster[1].data.glob("orders-0/*.log")
     flip_in_batch(segment, 10)
     start_node_1_first(cluster, orders.check_records)

@@ -9,6 +9,7 @@ SAMPLE = {
     "clean stop, orders-0/#1.log: deleted",
     "clean stop, orders-0/partition.metadata: bit flip in value 2",
     "clean stop, table-0/#1.log: bit flip in the middle batch",
+    "power loss, 0.journal: deleted",
     "power loss, __meta-0/#last.log: truncated at a batch boundary",
     "power loss, __meta-0/quorum-state: deleted",
     "power loss, orders-0/#last.log: truncated at a batch boundary",

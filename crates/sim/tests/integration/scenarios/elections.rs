@@ -1,12 +1,15 @@
 //! Tests that a replica that has lost records does not become the leader while a better one exists.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use chronik_env::fs::{Disk, read_file, replace_file};
+use chronik_env::random::Random;
 use chronik_env::sim_disk::CrashMode;
 use chronik_metadata::Image;
 use chronik_sim::cluster::Cluster;
 use chronik_sim::script::Brokers;
+use chronik_storage::journal::Journal;
 use tokio::time::{Duration, Instant};
 
 use crate::scenarios::client::{Client, numbered};
@@ -63,21 +66,26 @@ async fn assert_intact_without(brokers: &Brokers, bad: usize, expected: Vec<Stri
     assert_eq!(client.read_all("t").await, [expected, vec!["last".to_owned()]].concat());
 }
 
-/// Recovery mistakes the corrupt batch for a torn tail. Each node takes its turn, because the one that becomes the
-/// controller registers in a different way.
+/// The replay skips the corrupt block of the journal, or recovery mistakes the corrupt batch for a torn tail. Each node
+/// takes its turn, because the one that becomes the controller registers in a different way.
 #[test]
 fn power_loss_on_all_nodes_and_a_flipped_bit_on_one_lose_nothing() {
-    for bad in 0..3 {
+    for (bad, is_in_journal) in (0..3).flat_map(|bad| [(bad, false), (bad, true)]) {
         run_cluster_with(SETTINGS, async move |brokers, nodes| {
             let values = fill(&brokers, &[bad, (bad + 1) % 3, (bad + 2) % 3]).await;
             power_off(&brokers, &nodes).await;
             let flip_bit = |bytes: &mut Vec<u8>| {
                 let value = values[3].as_bytes();
                 let at = bytes.windows(value.len()).position(|window| window == value);
-                bytes[at.expect("the segment should contain the record")] ^= 1;
+                bytes[at.expect("the file should contain the record")] ^= 1;
             };
             let disk = brokers.with_cluster(move |cluster| cluster.disk(bad)).await;
-            disk.corrupt(&Path::new(LOG_DIR).join("00000000000000000000.log"), flip_bit).unwrap();
+            if is_in_journal {
+                disk.corrupt(Path::new("/data/0.journal"), flip_bit).unwrap();
+            } else {
+                Journal::open(Arc::new(disk.clone()), Path::new("/data"), Random::from_seed(1), u64::MAX).unwrap();
+                disk.corrupt(&Path::new(LOG_DIR).join("00000000000000000000.log"), flip_bit).unwrap();
+            }
             start(&brokers, &nodes).await;
             assert_intact_without(&brokers, bad, values).await;
         });
