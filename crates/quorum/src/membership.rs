@@ -79,6 +79,9 @@ pub struct QuorumView {
     /// The directory ID of each member, and an end offset that its log must have reached if it has finished joining.
     #[serde(default)]
     pub min_log_ends: Vec<(Uuid, Offset)>,
+    /// The registered nodes that are not members. Unlike a decommissioned node, each is expected to join again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rejoining_nodes: Vec<BrokerId>,
 }
 
 impl QuorumView {
@@ -96,6 +99,7 @@ impl QuorumView {
             let log_end = unfenced.map_or(0, |broker| broker.epoch + 1).max(member.member_id as i64);
             (member.directory_id.uuid(), Offset(log_end))
         };
+        let member_nodes: BTreeSet<_> = image.quorum().map(QuorumMember::node_id).collect();
         Some(QuorumView {
             epoch: image.epoch(),
             offset: image.offset(),
@@ -103,6 +107,7 @@ impl QuorumView {
             own_id: own_member.map(|member| member.member_id),
             voter_addresses: voters.filter_map(address).collect(),
             min_log_ends: image.quorum().map(min_log_end).collect(),
+            rejoining_nodes: image.nodes().map(|node| node.id).filter(|id| !member_nodes.contains(id)).collect(),
         })
     }
 }
@@ -200,6 +205,13 @@ pub fn min_log_end(own: &DiscoveryInfo, responses: &[(String, Option<DiscoveryIn
     let views = responses_from_cluster(own.cluster_id.as_deref(), responses).filter_map(|info| info.quorum.as_ref());
     let ends = views.flat_map(|view| &view.min_log_ends).filter(|(directory_id, _)| *directory_id == own.directory_id);
     ends.map(|(_, log_end)| *log_end).max().unwrap_or(Offset(0))
+}
+
+/// Returns whether a peer still counts this node as part of the cluster, under any member ID or while it rejoins.
+pub fn is_expected(own: &DiscoveryInfo, responses: &[(String, Option<DiscoveryInfo>)]) -> bool {
+    let mut views =
+        responses_from_cluster(own.cluster_id.as_deref(), responses).filter_map(|info| info.quorum.as_ref());
+    min_log_end(own, responses) > 0 || views.any(|view| view.rejoining_nodes.contains(&own.node_id))
 }
 
 /// Returns whether at least half of the voters in `image` are starting on copies of their logs, and a majority

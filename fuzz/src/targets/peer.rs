@@ -82,6 +82,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
             own_id: Some(7),
             voter_addresses: vec![("host".to_owned(), 9092)],
             min_log_ends: vec![(chronik_protocol::Uuid::from_u128(5), Offset(7))],
+            rejoining_nodes: vec![BrokerId(3)],
         }),
         is_copy: false,
         supported_level: 1,

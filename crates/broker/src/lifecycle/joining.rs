@@ -175,6 +175,8 @@ pub(crate) enum Membership {
     Member { member_id: u64, known_members: Vec<QuorumMember> },
     /// Another member knows that this node's metadata log once reached `log_end`, which it no longer does.
     Outdated { log_end: Offset },
+    /// The metadata log is a copy whose member is no longer in the quorum, although the node is still in the cluster.
+    Replaced,
 }
 
 /// Determines whether this node runs standalone or as a quorum member, and joins the cluster if necessary. A node that
@@ -272,10 +274,13 @@ async fn resume_membership(
     if log_end > opened.log_end() && !node.rejoin_addresses.is_empty() {
         return Ok(Membership::Outdated { log_end });
     }
-    // A copy can predate a rejoin that gave this data directory a new member ID. The caller then replaces the copy.
-    let has_rejoined = log_end > 0 && opened.is_copy() && !node.rejoin_addresses.is_empty();
-    if let Some(reason) = membership::detect_removal(member_id, image, &responses).filter(|_| !has_rejoined) {
-        return Err(StartError::RemovedFromCluster(reason));
+    if let Some(reason) = membership::detect_removal(member_id, image, &responses) {
+        // A copy can predate a rejoin, which removes the old member ID before it adds a new one.
+        let can_rejoin = !node.rejoin_addresses.is_empty() && membership::is_expected(&own_info, &responses);
+        return match opened.is_copy() && can_rejoin {
+            true => Ok(Membership::Replaced),
+            false => Err(StartError::RemovedFromCluster(reason)),
+        };
     }
     let is_in = |all: &[HostPort], address: &str| all.iter().any(|one| one.to_string() == address);
     let seed_responses: Vec<_> = responses.into_iter().filter(|(address, _)| is_in(&node.seeds, address)).collect();

@@ -152,6 +152,10 @@ impl Opener<'_> {
                 let is_discarded = is_suspect && self.discard(node, reason, Some(opened.image())).await?;
                 Ok((!is_discarded).then_some(UsableLog { opened, member: Some((member_id, known_members)) }))
             }
+            Membership::Replaced => {
+                let reason = "the metadata log is a copy, and the quorum no longer includes the member that wrote it";
+                if self.discard(node, reason, None).await? { Ok(None) } else { Err(StartError::Cluster(reason.into())) }
+            }
             Membership::Outdated { log_end } => {
                 opened.record_loss(log_end).await?;
                 let reason = format!(

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use crate::support::conn::WireError;
 use crate::support::errors::NONE;
@@ -108,6 +109,26 @@ fn sole_survivor_recovers_quorum_and_other_nodes_rejoin() {
     // The rejoined nodes are voters, so the cluster survives the loss of the node from which the quorum was recovered.
     nodes.kill(survivor);
     create(nodes.address(lost), &NewTopic::new("without", 1));
+}
+
+/// Two copies are a majority of the old quorum, but must not elect a second controller next to a recovered one.
+#[test]
+fn restored_copies_of_lost_voters_join_the_recovered_quorum() {
+    let mut nodes = Nodes::start(3, SHORT_SESSIONS);
+    create(nodes.address(1), &NewTopic::new("before", 1));
+    agreed_metadata(&nodes);
+    [2, 3, 1].into_iter().for_each(|id| nodes.kill(id));
+    assert!(nodes.recover(1, &["--yes"]).0);
+    nodes.start_one(1);
+    create(nodes.address(1), &NewTopic::new("after", 1));
+    for id in [2, 3] {
+        let (dir, original) = (nodes.metadata_dir(id), nodes.metadata_dir(id).with_extension("original"));
+        fs::rename(&dir, &original).expect("metadata directory should be accessible");
+        assert!(Command::new("cp").arg("-R").args([&original, &dir]).status().expect("cp should run").success());
+        fs::remove_dir_all(original).expect("metadata directory should be accessible");
+    }
+    nodes.start_all();
+    assert_eq!(topic_names(&agreed_metadata(&nodes)), ["after", "before"]);
 }
 
 const READ_QUORUM: &[&str] =

@@ -111,6 +111,27 @@ fn voter_restored_from_a_copy_does_not_vote() {
     check_that_the_entry_survives(|disk, earlier| write_files(disk, METADATA_DIR, earlier));
 }
 
+/// Seeds 1083 and 19985 found that such a node exited because it considered itself decommissioned.
+#[test]
+fn node_that_is_restored_in_the_middle_of_a_rejoin_rejoins() {
+    run_cluster(async move |brokers, [controller, node, other]| {
+        create_replicated_topic(&brokers, &[controller, node, other]).await;
+        until_healthy(&brokers).await;
+        crash(&brokers, node, CrashMode::Process).await;
+        let node_disk = disk(&brokers, node).await;
+        let earlier = read_files(&node_disk, METADATA_DIR);
+        write_files(&node_disk, METADATA_DIR, &Files::new());
+        launch(&brokers, node).await;
+        until(&brokers, controller, "the old member is removed", |image| image.quorum().count() == 2).await;
+        crash(&brokers, node, CrashMode::Process).await;
+        write_files(&node_disk, METADATA_DIR, &earlier);
+        assert_eq!(member_ids(&brokers).await.len(), 2, "the node should not have a new member ID yet");
+
+        launch(&brokers, node).await;
+        until_healthy(&brokers).await;
+    });
+}
+
 #[test]
 fn voter_without_its_metadata_directory_does_not_vote() {
     check_that_the_entry_survives(|disk, _| write_files(disk, METADATA_DIR, &Files::new()));
