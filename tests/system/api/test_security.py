@@ -202,6 +202,11 @@ def test_acls_and_audit_events_have_the_address_of_the_http_client(cluster: Secu
     read_until(cluster, "remote", event="authentication.failed", host="127.0.0.10")
 
 
+def test_client_sees_a_rejection_that_precedes_its_large_body(api: Api):
+    body = {"records": [{"value": "v" * 10_000_000}]}
+    assert api.error("POST", path("topics", "open-data", "records"), body) == UNAUTHORIZED
+
+
 def test_changes_in_a_session_need_its_csrf_token(cluster: SecuredCluster, api: Api, admin: Api):
     login = cluster.login("PLAIN", "admin")
     cookie = api.send("POST", "/session", {"user": "admin", "password": login["password"]}).headers["Set-Cookie"]

@@ -13,9 +13,9 @@ use chronik_env::net::{Incoming, Listener, Stream};
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep, timeout};
 use tracing::debug;
 
 use super::caller::{AuthLimits, HttpConnection};
@@ -35,6 +35,10 @@ const MAX_HEAD_BYTES: usize = 64 * 1024;
 /// to send each part of a response, and the time until the next part or request. It exceeds `SCRAPE_TIMEOUT`, so that a
 /// slow scrape gets a partial response instead of a disconnect.
 const IO_TIMEOUT: Duration = Duration::from_secs(20);
+/// The time for which the server discards a client's bytes after it has closed its own side of the connection.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The number of bytes that the server discards at most during [`CLOSE_TIMEOUT`].
+const MAX_DISCARDED_BYTES: u64 = 32 << 20;
 
 /// Runs the accept loop. Never returns.
 pub(super) async fn accept(network: &Arc<Network>, mut listener: Box<dyn Listener>, routes: Router) {
@@ -104,7 +108,12 @@ async fn serve(incoming: Box<dyn Incoming>, mut connection: HttpConnection, rout
     let mut server = http1::Builder::new();
     server.max_buf_size(MAX_HEAD_BYTES);
     let service = TowerToHyperService::new(routes.layer(Extension(connection)));
-    server.serve_connection(TokioIo::new(TimeoutStream::new(stream)), service).await.map_err(io::Error::other)
+    let mut stream = TimeoutStream::new(stream);
+    server.serve_connection(TokioIo::new(&mut stream), service).await.map_err(io::Error::other)?;
+    // A request can be rejected before its body has been read. Closing the socket with unread bytes would reset the
+    // connection, and the client would not see the response (RFC 9112, section 9.6).
+    drop(timeout(CLOSE_TIMEOUT, tokio::io::copy(&mut stream.take(MAX_DISCARDED_BYTES), &mut tokio::io::sink())).await);
+    Ok(())
 }
 
 /// A stream that times out if the peer is too slow to send a request or read a response.
