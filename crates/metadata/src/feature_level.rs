@@ -54,7 +54,7 @@ features! {
     /// Nodes relay the requests of HTTP clients and report their activity to each other (decision 0062).
     HttpApi = 5,
     /// Brokers acknowledge records that are durable only in the journal, which every node replays (decision 0064).
-    Journal = 5,
+    Journal = 6,
 }
 
 /// Returns the level that a node supports if its message does not state one.

@@ -38,7 +38,7 @@ def test_level_is_held_until_the_last_node_is_restarted_without_the_setting(guid
         node.start()
 
     guide.terminal.wait_for("chronik cluster status")
-    guide.run(f"echo {SETTING}", replace={"=4": f"={previous}"})
+    guide.run(f"echo {SETTING}", replace={"=5": f"={previous}"})
     guide.run("safe-to-stop")
     restart(cluster[1])
     guide.run("sed")
