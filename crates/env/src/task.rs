@@ -59,6 +59,11 @@ pub trait Tasks: Send + Sync + 'static {
     fn run_on(&self, _pool: Pool, job: Job) {
         self.run_blocking(job);
     }
+    /// Runs `work`, which must not block, after the calling async task has yielded. Outside of an async task, and by
+    /// default, runs it immediately.
+    fn after_current_task(&self, work: Job) {
+        work();
+    }
     /// Blocks the calling job for a short time. The default implementation is for a simulation, in which no time passes
     /// during a job.
     fn pause_thread(&self, _duration: Duration) {}

@@ -1,7 +1,9 @@
 //! Commits the journal for the partitions that wait for it. Batches that arrive during a commit share the next one.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use chronik_env::task::Pool;
@@ -13,22 +15,34 @@ use super::Partition;
 use crate::directory::DataDir;
 use crate::metrics::LogMetrics;
 
-/// The duration from which a commit is followed by a pause. See [`GroupCommit::pause_until`].
+/// The duration from which a commit is followed by a [`Pause`].
 const SLOW_COMMIT: Duration = Duration::from_millis(2);
-/// The pause after a slow commit is its duration divided by this number, and at most [`MAX_PAUSE`].
-const PAUSE_DIVISOR: u32 = 8;
-const MAX_PAUSE: Duration = Duration::from_millis(1);
+/// A pause advances in steps of the commit's duration divided by this number, and of at most [`MAX_PAUSE_STEP`].
+const PAUSE_STEP_DIVISOR: u32 = 16;
+const MAX_PAUSE_STEP: Duration = Duration::from_micros(500);
+/// The range of the number of steps in a pause. It ends as soon as the replica fetchers are back.
+const PAUSE_STEPS: RangeInclusive<u32> = 2..=8;
 
 /// The group commit of one data directory.
 pub(crate) struct GroupCommit {
     pub(super) dir: Arc<DataDir>,
     pub(super) metrics: Arc<LogMetrics>,
     queue: Mutex<Queue>,
-    /// The earliest start of the next commit. On a slow disk, writers would otherwise alternate: each would submit its
-    /// next batch just after the other's commit has started, and wait for two fsyncs. A single writer is not delayed.
-    pause_until: Mutex<Option<Instant>>,
+    pause: Mutex<Option<Pause>>,
+    /// The number of replica fetchers that have started to wait since the last commit began.
+    new_fetchers: AtomicUsize,
     /// Notified if the journal needs a checkpoint.
     pub(super) checkpoint_due: Notify,
+}
+
+/// A delay of the next commit, in which the writers that a slow commit has released can submit their next batches.
+/// Otherwise they would alternate with the writers that were waiting, and each would wait for two fsyncs. There is no
+/// pause if nobody was waiting, so a single writer is not delayed.
+struct Pause {
+    start: Instant,
+    step: Duration,
+    /// The number of replica fetchers that were released or waiting at the start.
+    fetchers: usize,
 }
 
 #[derive(Default)]
@@ -40,23 +54,29 @@ struct Queue {
 
 impl GroupCommit {
     pub(crate) fn new(dir: Arc<DataDir>, metrics: Arc<LogMetrics>) -> Arc<Self> {
-        let (queue, pause_until, checkpoint_due) = Default::default();
-        Arc::new(GroupCommit { dir, metrics, queue, pause_until, checkpoint_due })
+        let (queue, pause, new_fetchers, checkpoint_due) = Default::default();
+        Arc::new(GroupCommit { dir, metrics, queue, pause, new_fetchers, checkpoint_due })
     }
 
     /// Schedules a commit, after which [`Partition::on_commit`] is called.
     pub(super) fn request(self: &Arc<Self>, partition: Arc<Partition>) {
         let mut queue = self.queue.lock();
         queue.waiting.push(partition);
-        if !std::mem::replace(&mut queue.is_scheduled, true) {
+        if !queue.is_scheduled {
             drop(queue);
-            self.schedule();
+            // The other batches of the same request can then join the commit.
+            let this = self.clone();
+            self.dir.tasks().after_current_task(Box::new(move || this.schedule_if_idle()));
         }
     }
 
-    fn schedule(self: &Arc<Self>) {
-        let this = self.clone();
-        self.dir.tasks().run_on(Pool::Journal, Box::new(move || this.commit_waiting()));
+    fn schedule_if_idle(self: &Arc<Self>) {
+        let mut queue = self.queue.lock();
+        if !queue.waiting.is_empty() && !std::mem::replace(&mut queue.is_scheduled, true) {
+            drop(queue);
+            let this = self.clone();
+            self.dir.tasks().run_on(Pool::Journal, Box::new(move || this.commit_waiting()));
+        }
     }
 
     fn commit_waiting(self: &Arc<Self>) {
@@ -67,32 +87,45 @@ impl GroupCommit {
         // The commit may also contain the batches of partitions that arrived while it waited for its turn.
         take_waiting(&mut waiting);
         waiting.iter().for_each(Partition::on_commit);
-        let mut queue = self.queue.lock();
-        queue.is_scheduled = !queue.waiting.is_empty();
-        if queue.is_scheduled {
-            drop(queue);
-            self.schedule();
-        }
+        self.queue.lock().is_scheduled = false;
+        self.schedule_if_idle();
+    }
+
+    /// Commits on the thread of a replica fetcher, and blocks until the batches that are staged now are committed.
+    pub(super) fn commit_for_fetcher(&self) {
+        self.new_fetchers.fetch_add(1, Ordering::Relaxed);
+        self.commit();
     }
 
     /// Blocks until the batches that are staged now have been committed. An error fails the data directory.
-    pub(super) fn commit(&self) {
+    fn commit(&self) {
         let journal = self.dir.journal();
         let committed: io::Result<()> = journal.commit(|write| {
-            let pause = self.pause_until.lock().take().map(|until| until.saturating_duration_since(Instant::now()));
-            pause.into_iter().for_each(|pause| self.dir.tasks().pause_thread(pause));
-            let started_at = Instant::now();
+            self.finish_pause();
+            let (started_at, served_fetchers) = (Instant::now(), self.new_fetchers.swap(0, Ordering::Relaxed));
             self.dir.time_sync(write);
-            let (now, elapsed) = (Instant::now(), started_at.elapsed());
+            let (start, elapsed) = (Instant::now(), started_at.elapsed());
             self.metrics.record_sync(elapsed);
             if elapsed >= SLOW_COMMIT && journal.has_staged() {
-                *self.pause_until.lock() = Some(now + MAX_PAUSE.min(elapsed / PAUSE_DIVISOR));
+                let step = MAX_PAUSE_STEP.min(elapsed / PAUSE_STEP_DIVISOR);
+                let fetchers = served_fetchers + self.new_fetchers.load(Ordering::Relaxed);
+                *self.pause.lock() = Some(Pause { start, step, fetchers });
             }
         });
         match committed {
             Ok(()) if journal.needs_checkpoint() => self.checkpoint_due.notify_one(),
             Ok(()) => {}
             Err(e) => self.dir.fail(&format!("cannot commit the journal: {e}")),
+        }
+    }
+
+    fn finish_pause(&self) {
+        let Some(pause) = self.pause.lock().take() else { return };
+        for steps in PAUSE_STEPS {
+            self.dir.tasks().pause_thread((pause.start + pause.step * steps).saturating_duration_since(Instant::now()));
+            if self.new_fetchers.load(Ordering::Relaxed) >= pause.fetchers {
+                return;
+            }
         }
     }
 }

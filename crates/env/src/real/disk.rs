@@ -272,6 +272,17 @@ impl File for RealFile {
     }
 
     fn is_linked(&self) -> io::Result<bool> {
+        // If a file's timestamps are queried, Linux 6.13 and later update its inode on the next write instead of once
+        // per clock tick, which makes the write and the next fsync slower. `statx` can be missing or forbidden.
+        #[cfg(target_os = "linux")]
+        {
+            use rustix::fs::{AtFlags, StatxFlags};
+            if let Ok(stat) = rustix::fs::statx(&self.0, "", AtFlags::EMPTY_PATH, StatxFlags::NLINK)
+                && stat.stx_mask & StatxFlags::NLINK.bits() != 0
+            {
+                return Ok(stat.stx_nlink > 0);
+            }
+        }
         Ok(self.0.metadata()?.nlink() > 0)
     }
 }

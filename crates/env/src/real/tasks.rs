@@ -142,6 +142,13 @@ impl Tasks for RealTasks {
         self.queues.iter().find(|(found, _)| *found == pool).expect("every pool has a queue").1.push(job);
     }
 
+    fn after_current_task(&self, work: Job) {
+        match Handle::try_current() {
+            Ok(runtime) => drop(runtime.spawn(async move { work() })),
+            Err(_) => work(),
+        }
+    }
+
     fn pause_thread(&self, duration: Duration) {
         thread::sleep(duration);
     }

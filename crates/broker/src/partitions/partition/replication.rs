@@ -406,7 +406,7 @@ impl Partition {
                 return;
             }
             if state.log.needs_commit() {
-                MutexGuard::unlocked(&mut state, || self.group_commit.commit());
+                MutexGuard::unlocked(&mut state, || self.group_commit.commit_for_fetcher());
             } else {
                 self.queue_sync(&mut state);
                 self.finish_syncs(&mut state);
