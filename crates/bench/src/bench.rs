@@ -172,6 +172,11 @@ impl Bench {
         self.sections.iter().copied().filter(|section| section.data_file() == data_file).flat_map(goals).collect()
     }
 
+    /// Returns the number of measurements that have failed.
+    pub fn failure_count(&self) -> usize {
+        self.results.iter().map(|(_, results)| results.failures.len()).sum()
+    }
+
     /// Returns all results as Markdown.
     pub fn report(&self) -> String {
         let files = self.results.iter().map(|(name, results)| report::markdown(name, results, &self.goals(name)));

@@ -70,20 +70,20 @@ impl DataFile {
 mod tests {
     use super::*;
     use crate::goals::goals;
-    use crate::plan::{Section, TLS_FETCH};
+    use crate::plan::{Section, WIDE_CONSUMER};
     use crate::results::Metric;
 
     #[test]
     fn data_format_is_pinned() {
         let mut results = Results::default();
-        results.add(TLS_FETCH, Subject::ChronikSync, Metric::BrokerCpuPerGb, 1.5);
+        results.add(WIDE_CONSUMER, Subject::ChronikSync, Metric::BrokerLoad, 9.5);
         let mut data = DataFile(Vec::new());
-        data.add_results(&results, &goals(Section::Tls));
-        let key = r#""row":"fetch over TLS","subject":"chronik-sync","metric":"broker CPU s/GB""#;
+        data.add_results(&results, &goals(Section::WideConsumer));
+        let key = r#""row":"10,000 partitions, 200 records/s","subject":"chronik-sync","metric":"broker CPU %""#;
         let expected = [
-            format!(r#"{{"type":"measurement",{key},"median":1.5,"min":1.5,"max":1.5,"values":[1.5]}}"#),
-            format!(r#"{{"type":"goal",{key},"bound":"≤ 0.775","value":1.5,"met":false}}"#),
-            format!(r#"{{"type":"goal",{key},"bound":"≤ 0.5x chronik-previous","value":null,"met":null}}"#),
+            format!(r#"{{"type":"measurement",{key},"median":9.5,"min":9.5,"max":9.5,"values":[9.5]}}"#),
+            format!(r#"{{"type":"goal",{key},"bound":"≤ 8","value":9.5,"met":false}}"#),
+            format!(r#"{{"type":"goal",{key},"bound":"≤ 1.1x chronik-previous","value":null,"met":null}}"#),
         ];
         assert_eq!(data.0.iter().map(Value::to_string).collect::<Vec<_>>(), expected);
     }

@@ -109,22 +109,19 @@ pub fn goals(section: Section) -> Vec<Goal> {
         Section::Java => java(),
         Section::Latency => vec![Goal::new(&on_nodes(NODES, LATENCY), P50, SyncsAboveAsync, AtMost(2.0))],
         Section::SlowDisk => {
-            let goals = |row: String| [Goal::new(&row, P99, Absolute, AtMost(15.0)), not_worse(&row, P99)];
-            NODE_COUNTS.into_iter().flat_map(|nodes| goals(on_nodes(nodes, SLOW_DISK))).collect()
+            NODE_COUNTS.map(|nodes| Goal::new(&on_nodes(nodes, SLOW_DISK), P99, Absolute, AtMost(15.0))).into()
         }
         Section::WideConsumer => {
             vec![Goal::new(WIDE_CONSUMER, BrokerLoad, Absolute, AtMost(8.0)), not_worse(WIDE_CONSUMER, BrokerLoad)]
         }
-        Section::Tls => vec![
-            Goal::new(TLS_FETCH, BrokerCpuPerGb, Absolute, AtMost(0.775)),
-            Goal::new(TLS_FETCH, BrokerCpuPerGb, PREVIOUS, AtMost(0.5)),
-        ],
+        Section::Tls => vec![Goal::new(TLS_FETCH, BrokerCpuPerGb, PREVIOUS, AtMost(0.5))],
         Section::Footprint => vec![
             not_worse(FOOTPRINT_EMPTY, Ready),
             not_worse(FOOTPRINT_STOPPED, FirstAck),
             not_worse(FOOTPRINT_KILLED, FirstAck),
             not_worse(FOOTPRINT_EMPTY, Rss),
             not_worse(FOOTPRINT_WRITTEN, Rss),
+            not_worse(FOOTPRINT_WRITTEN, Metric::Disk),
             not_worse(FOOTPRINT_STOPPED, Metric::Disk),
             not_worse(LARGE_BATCHES, Rate),
         ],

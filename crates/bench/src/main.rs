@@ -70,7 +70,7 @@ struct CommonArgs {
     /// Path to the Chronik binary.
     #[arg(long, default_value = "target/dist/chronik")]
     chronik: PathBuf,
-    /// Path to an earlier Chronik build, which the sections slow-disk, wide-consumer, tls and footprint compare with.
+    /// Path to an earlier Chronik build, which the sections wide-consumer, tls and footprint compare with.
     /// To use it in other sections, also add chronik-previous to --brokers.
     #[arg(long, value_name = "BINARY")]
     previous: Option<PathBuf>,
@@ -155,7 +155,10 @@ fn run(args: &RunArgs) -> Result<(), FatalError> {
     let mut bench = Bench::new(tools, plan, args);
     section::run(&mut bench);
     println!("{}", bench.report());
-    Ok(())
+    match bench.failure_count() {
+        0 => Ok(()),
+        count => Err(format!("{count} measurements failed; the report lists them").into()),
+    }
 }
 
 fn first_record(args: &FirstRecordArgs) -> Result<(), FatalError> {

@@ -247,6 +247,8 @@ pub struct Plan {
     pub produce_warm_up: Duration,
     /// Duration of a latency measurement at a fixed rate, in whole seconds.
     pub latency_duration: Duration,
+    /// Duration of a latency measurement on a slow disk. It is long enough to include a checkpoint of the journal.
+    pub slow_disk_duration: Duration,
     /// Number of partitions in the `wide-consumer` section.
     pub assigned_partitions: u32,
     /// Duration of a measurement in that section. Five seconds include exactly one automatic offset commit.
@@ -300,6 +302,7 @@ impl Plan {
             produce_duration: Duration::from_millis(1500),
             produce_warm_up: Duration::from_secs(30),
             latency_duration: Duration::from_secs(2),
+            slow_disk_duration: Duration::from_secs(10),
             assigned_partitions: 10_000,
             assigned_duration: Duration::from_secs(5),
             fetched_bytes: 1_000_000_000,
@@ -330,6 +333,7 @@ impl Plan {
             produce_duration: Duration::from_millis(200),
             produce_warm_up: Duration::ZERO,
             latency_duration: Duration::from_secs(1),
+            slow_disk_duration: Duration::from_secs(1),
             assigned_partitions: 500,
             assigned_duration: Duration::from_secs(1),
             fetched_bytes: 50_000_000,

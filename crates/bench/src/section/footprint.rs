@@ -59,10 +59,12 @@ fn run_small_batches(bench: &mut Bench, broker: Broker) -> Result<(), MeasureErr
     let mut topic = Topic::create(bench, &cluster, PARTITIONS)?;
     write_batches(&mut topic)?;
     wait_for_idle_machine();
-    bench.record(FOOTPRINT_WRITTEN, broker, Ok(vec![(Metric::Rss, cluster.target().rss_bytes() / 1e6)]));
+    let disk_use = |cluster: &Cluster| cluster.setups()[0].disk_bytes().map(|bytes| (Metric::Disk, bytes as f64 / 1e6));
+    let rss = (Metric::Rss, cluster.target().rss_bytes() / 1e6);
+    bench.record(FOOTPRINT_WRITTEN, broker, Ok(vec![rss, disk_use(&cluster)?]));
     for _ in 0..STARTS {
         cluster.stop(0)?;
-        let disk = (Metric::Disk, cluster.setups()[0].disk_bytes()? as f64 / 1e6);
+        let disk = disk_use(&cluster)?;
         let startup = measure_restart(bench, &mut cluster, &mut topic)?;
         bench.record(FOOTPRINT_STOPPED, broker, Ok(vec![startup, disk]));
     }

@@ -71,16 +71,15 @@ fn selected_cases(bench: &Bench, nodes: u8) -> Vec<Case> {
     cases
 }
 
-/// Runs `cases` in rotation until the broker's warm-up time has passed.
+/// Runs `cases` in rotation until the broker has been under load for its warm-up time.
 fn warm_up(bench: &mut Bench, cluster: &Cluster, cases: &[Case], producers: &mut Producers) {
     let duration = match cluster.broker() {
         Broker::Kafka => bench.plan.produce_warm_up * cluster.nodes().len() as u32,
         _ => bench.plan.produce_warm_up / CHRONIK_WARM_UP_DIVISOR,
     };
     eprintln!("bench: warming up {} for {duration:?}", cluster.broker());
-    let start = Instant::now();
-    for case in cases.iter().cycle() {
-        if start.elapsed() >= duration || !measure(bench, cluster, case, producers) {
+    for case in cases.iter().cycle().take(duration.div_duration_f64(bench.plan.produce_duration).ceil() as usize) {
+        if !measure(bench, cluster, case, producers) {
             return;
         }
     }

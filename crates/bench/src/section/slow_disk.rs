@@ -23,7 +23,10 @@ pub fn run(bench: &mut Bench) {
         if !bench.matches_filter(&row) {
             continue;
         }
-        let brokers = bench.builds(&[Broker::ChronikSync, Broker::ChronikAsync]);
+        let brokers = [Broker::ChronikSync, Broker::ChronikAsync]
+            .into_iter()
+            .filter(|broker| bench.brokers.contains(broker))
+            .collect();
         let mut subjects = bench.prepare_each(&row, brokers, |bench, broker| {
             // The files of the partitions are created without the delay.
             let delay_file = bench.tools.root().join(format!("{broker}.sync-delay"));
@@ -42,7 +45,7 @@ pub fn run(bench: &mut Bench) {
 fn measure(bench: &Bench, broker: Broker, topic: &mut Topic, delay_file: &Path) -> Result<Samples, MeasureError> {
     std::fs::write(delay_file, SYNC_DELAY_MS.to_string())?;
     wait_for_idle_machine();
-    let load = Load::records_per_second(PARTITIONS * RECORDS_PER_PARTITION_AND_SECOND, bench.plan.latency_duration);
+    let load = Load::records_per_second(PARTITIONS * RECORDS_PER_PARTITION_AND_SECOND, bench.plan.slow_disk_duration);
     let (p50, p99) = percentiles(topic.produce(load)?);
     topic.read_back()?;
     if broker != Broker::ChronikAsync && p50 < SYNC_DELAY_MS {

@@ -185,10 +185,9 @@ impl Run {
             self.previous_build.iter().filter(|_| has_previous).map(|build| format!("- Previous build: {build}\n")),
         );
         text += &format!("- Raw data: [{name}.jsonl](data/{name}.jsonl)\n");
-        let outcomes: Vec<bool> = self.goals.iter().filter_map(|goal| goal.met).collect();
-        if !outcomes.is_empty() {
-            text +=
-                &format!("- Goals missed: {} of {}\n", outcomes.iter().filter(|met| !**met).count(), outcomes.len());
+        if !self.goals.is_empty() {
+            let missed = self.goals.iter().filter(|goal| goal.met != Some(true)).count();
+            text += &format!("- Goals missed or not measured: {missed} of {}\n", self.goals.len());
         }
         text.extend(self.failures.iter().map(|failure| format!("- Failed measurement: {failure}\n")));
         text
@@ -273,7 +272,7 @@ mod tests {
             "![Shown](charts/shown.svg)\n\n| | Chronik (fsync) | Apache Kafka (no fsync) |\n",
             "| b | 1.00 | not measured |\n| a | 2.00 | 3.00 |\n",
             "| a | m | ≤ 1 | 2.00 | **missed** |\n| b | m | ≤ 1 |  | not measured |\n",
-            "- Goals missed: 1 of 2\n- Failed measurement: lost\n",
+            "- Goals missed or not measured: 2 of 3\n- Failed measurement: lost\n",
         ] {
             assert!(text.contains(expected), "{text}");
         }

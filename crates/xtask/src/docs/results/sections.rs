@@ -106,6 +106,7 @@ pub const SECTIONS: [Section; 12] = [
         Table(Named(&[
             ("Resident memory after startup (MB)", "empty data directory", "RSS MB"),
             ("Resident memory after small batches (MB)", "after small batches", "RSS MB"),
+            ("Disk space after small batches (MB)", "after small batches", "disk MB"),
             ("Disk space after a clean stop (MB)", "after a clean stop", "disk MB"),
             ("Records per second in large batches", "large batches", "per s"),
             ("Broker CPU time per record in large batches (µs)", "large batches", "broker CPU us/msg"),
