@@ -206,6 +206,12 @@ pub trait Disk: Send + Sync + 'static {
     ///
     /// Returns an error if the directory cannot be opened, or the lock file cannot be created or locked.
     fn lock(&self, dir: &Path, name: &str) -> io::Result<Option<Box<dyn DirLock>>>;
+
+    /// Calls `work` on several threads, so that their waits for the disk overlap, and waits for all calls.
+    /// The default implementation is for a simulation, and calls it once.
+    fn run_concurrently(&self, work: &(dyn Fn() + Sync)) {
+        work();
+    }
 }
 
 /// A handle to an open directory.

@@ -262,6 +262,10 @@ impl Disk for ReservingDisk {
     fn lock(&self, dir: &Path, name: &str) -> io::Result<Option<Box<dyn DirLock>>> {
         self.0.disk.lock(dir, name)
     }
+
+    fn run_concurrently(&self, work: &(dyn Fn() + Sync)) {
+        self.0.disk.run_concurrently(work);
+    }
 }
 
 /// A writable file of a [`ReservingDisk`].

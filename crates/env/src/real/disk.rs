@@ -8,6 +8,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread;
 
 use rustix::fs::{FallocateFlags, FlockOperation};
 use rustix::io::Errno;
@@ -19,6 +20,8 @@ use crate::fs::{Dir, DirEntry, DirLock, Disk, File, OpenMode, Space};
 const PARTS_ON_STACK: usize = 32;
 /// The maximum number of buffers in one `pwritev` call (`IOV_MAX` on Linux and macOS).
 const MAX_PARTS_PER_CALL: usize = 1024;
+/// The number of threads in [`Disk::run_concurrently`].
+const CONCURRENT_THREADS: usize = 16;
 /// The permissions of new files. They exclude other users, because the files contain credentials and records.
 const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o700;
@@ -28,6 +31,14 @@ const DIR_MODE: u32 = 0o700;
 pub struct RealDisk;
 
 impl Disk for RealDisk {
+    fn run_concurrently(&self, work: &(dyn Fn() + Sync)) {
+        thread::scope(|scope| {
+            // If no thread can be created, the calling thread does all the work.
+            (1..CONCURRENT_THREADS).for_each(|_| drop(thread::Builder::new().spawn_scoped(scope, work)));
+            work();
+        });
+    }
+
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let mut options = OpenOptions::new();
         options.read(true).mode(FILE_MODE);

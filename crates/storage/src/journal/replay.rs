@@ -8,6 +8,7 @@ use std::path::Path;
 use chronik_env::fs::{Disk, File, OpenMode, is_disk_full, read_exact_at, read_file};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN, crc_of};
 use chronik_protocol::types::Offset;
+use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
 use super::format::{self, Entry, Predecessor, header_crc};
@@ -46,11 +47,7 @@ pub(super) fn replay(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
             }
         }
     }
-    let mut restored = 0;
-    for (name, batches) in &logs {
-        let log_dir = dir.join(name);
-        restored += replay_log(disk, &log_dir, batches).map_err(|error| with_path(&log_dir, error))?;
-    }
+    let restored = if logs.is_empty() { 0 } else { replay_logs(disk, dir, &logs)? };
     if restored > 0 {
         info!(batches = restored, "restored record batches from the journal after a power loss");
     }
@@ -59,6 +56,20 @@ pub(super) fn replay(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
 
 fn with_path(path: &Path, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("cannot replay the journal: {}: {error}", path.display()))
+}
+
+/// Replays several logs at a time, because each needs an fsync. Returns the number of missing or torn batches.
+fn replay_logs(disk: &dyn Disk, dir: &Path, logs: &BTreeMap<&str, LogBatches<'_>>) -> io::Result<usize> {
+    let (remaining, results) = (Mutex::new(logs.iter()), Mutex::new(Vec::new()));
+    let next = || remaining.lock().next();
+    disk.run_concurrently(&|| {
+        while let Some((name, batches)) = next() {
+            let log_dir = dir.join(name);
+            let result = replay_log(disk, &log_dir, batches).map_err(|error| with_path(&log_dir, error));
+            results.lock().push(result);
+        }
+    });
+    results.into_inner().into_iter().sum()
 }
 
 /// Writes and flushes the batches of one log. Returns the number of batches that were missing or torn.
