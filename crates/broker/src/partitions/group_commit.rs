@@ -17,10 +17,10 @@ use crate::metrics::LogMetrics;
 
 /// The duration from which a commit is followed by a [`Pause`].
 const SLOW_COMMIT: Duration = Duration::from_millis(2);
-/// A pause advances in steps of the commit's duration divided by this number, and of at most [`MAX_PAUSE_STEP`].
+/// One step of a pause takes the commit's duration divided by this number, but at most [`MAX_PAUSE_STEP`].
 const PAUSE_STEP_DIVISOR: u32 = 16;
 const MAX_PAUSE_STEP: Duration = Duration::from_micros(500);
-/// The range of the number of steps in a pause. It ends as soon as the replica fetchers are back.
+/// The range of the number of steps in a pause. It ends early if all replica fetchers have staged new batches.
 const PAUSE_STEPS: RangeInclusive<u32> = 2..=8;
 
 /// The group commit of one data directory.
@@ -37,7 +37,7 @@ pub(crate) struct GroupCommit {
 
 /// A delay of the next commit, in which the writers that a slow commit has released can submit their next batches.
 /// Otherwise they would alternate with the writers that were waiting, and each would wait for two fsyncs. There is no
-/// pause if nobody was waiting, so a single writer is not delayed.
+/// pause if no writer was waiting, so a single writer is not delayed.
 struct Pause {
     start: Instant,
     step: Duration,
