@@ -50,14 +50,19 @@ def test_commands_do_not_believe_an_isolated_bootstrap_server(start_cluster):
         cluster.bridge.cut(other.number, isolated.number)
 
     def output(*arguments: str) -> str:
+        """Returns the command's report, or nothing if the command failed without one.
+
+        The isolated node closes its connections every few seconds, which can fail a command.
+        """
         command = [f"{word}" for word in isolated.cli_command(*arguments, "--output", "json")]
-        return subprocess.run(command, capture_output=True, text=True, check=False).stdout
+        text = subprocess.run(command, capture_output=True, text=True, check=False).stdout
+        document = json.loads(text)
+        return "" if isinstance(document, dict) and list(document) == ["error"] else text
 
     def fenced_nodes() -> list[int]:
         return [node["node"] for node in json.loads(output("node", "list") or "[]") if node["state"] == "fenced"]
 
     cluster.wait_until("node list shows the isolated node as fenced", lambda: fenced_nodes() == [isolated.number])
-    # The isolated node closes its connections every few seconds, which can fail a command.
     status = json.loads(cluster.wait_until("cluster status responds", lambda: output("cluster", "status")))
     assert status["controller"] != isolated.number and status["under_replicated_partitions"] == 1
     cluster.wait_until("doctor reports the offline replica", lambda: "replication" in output("doctor"))
