@@ -45,6 +45,23 @@ struct Pause {
     fetchers: usize,
 }
 
+impl Pause {
+    /// Returns the pause after a commit that took `elapsed` and ended at `start`, or `None` if the commit was fast.
+    fn after_commit(start: Instant, elapsed: Duration, fetchers: usize) -> Option<Pause> {
+        let step = MAX_PAUSE_STEP.min(elapsed / PAUSE_STEP_DIVISOR);
+        (elapsed >= SLOW_COMMIT).then_some(Pause { start, step, fetchers })
+    }
+
+    /// Waits until the pause ends. `wait_until` returns the number of replica fetchers that have staged new batches.
+    fn finish(self, mut wait_until: impl FnMut(Instant) -> usize) {
+        for steps in PAUSE_STEPS {
+            if wait_until(self.start + self.step * steps) >= self.fetchers {
+                return;
+            }
+        }
+    }
+}
+
 #[derive(Default)]
 struct Queue {
     waiting: Vec<Arc<Partition>>,
@@ -106,11 +123,8 @@ impl GroupCommit {
             self.dir.time_sync(write);
             let (start, elapsed) = (Instant::now(), started_at.elapsed());
             self.metrics.record_sync(elapsed);
-            if elapsed >= SLOW_COMMIT && journal.has_staged() {
-                let step = MAX_PAUSE_STEP.min(elapsed / PAUSE_STEP_DIVISOR);
-                let fetchers = served_fetchers + self.new_fetchers.load(Ordering::Relaxed);
-                *self.pause.lock() = Some(Pause { start, step, fetchers });
-            }
+            let fetchers = served_fetchers + self.new_fetchers.load(Ordering::Relaxed);
+            *self.pause.lock() = Pause::after_commit(start, elapsed, fetchers).filter(|_| journal.has_staged());
         });
         match committed {
             Ok(()) if journal.needs_checkpoint() => self.checkpoint_due.notify_one(),
@@ -121,11 +135,46 @@ impl GroupCommit {
 
     fn finish_pause(&self) {
         let Some(pause) = self.pause.lock().take() else { return };
-        for steps in PAUSE_STEPS {
-            self.dir.tasks().pause_thread((pause.start + pause.step * steps).saturating_duration_since(Instant::now()));
-            if self.new_fetchers.load(Ordering::Relaxed) >= pause.fetchers {
-                return;
-            }
+        pause.finish(|deadline| {
+            self.dir.tasks().pause_thread(deadline.saturating_duration_since(Instant::now()));
+            self.new_fetchers.load(Ordering::Relaxed)
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the length of the pause after a commit of `commit_us`, if the fetchers return after the given times. All
+    /// times are in microseconds.
+    fn pause_us(commit_us: u64, fetchers_us: &[u128]) -> u128 {
+        let (start, mut paused) = (Instant::now(), 0);
+        if let Some(pause) = Pause::after_commit(start, Duration::from_micros(commit_us), fetchers_us.len()) {
+            pause.finish(|deadline| {
+                paused = (deadline - start).as_micros();
+                fetchers_us.iter().filter(|returned| **returned <= paused).count()
+            });
         }
+        paused
+    }
+
+    #[test]
+    fn fast_commit_has_no_pause() {
+        assert_eq!(pause_us(1_999, &[]), 0);
+        assert_eq!(pause_us(200, &[500]), 0);
+    }
+
+    #[test]
+    fn pause_takes_an_eighth_of_the_commit_unless_a_fetcher_is_late() {
+        assert_eq!(pause_us(4_000, &[]), 500);
+        assert_eq!(pause_us(4_000, &[100, 400]), 500);
+        assert_eq!(pause_us(4_000, &[100, 900]), 1_000);
+    }
+
+    #[test]
+    fn fetcher_that_never_returns_delays_a_commit_by_a_bounded_time() {
+        assert_eq!(pause_us(4_000, &[u128::MAX]), 2_000);
+        assert_eq!(pause_us(10_000_000, &[u128::MAX]), 4_000);
     }
 }

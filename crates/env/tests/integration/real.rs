@@ -1,14 +1,15 @@
 //! Tests for the production threads, sockets and clocks.
 
-use std::sync::mpsc;
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Condvar, Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
 
 use chronik_env::Env;
+use chronik_env::fs::Disk;
 use chronik_env::net::{ListenOptions, Stream};
-use chronik_env::real::{self, Options, RealTasks};
-use chronik_env::task::Pool;
+use chronik_env::real::{self, Options, RealDisk, RealTasks};
+use chronik_env::task::{Pool, Tasks};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// The maximum time that a test waits for a result.
@@ -43,6 +44,36 @@ fn tasks_run_on_the_requested_thread() {
     assert!(receiver.recv_timeout(TEST_TIMEOUT).unwrap().1.starts_with("blocking-"));
     assert_eq!(tasks.run(async { thread_name() }), Some("control".to_owned()));
     tasks.shutdown();
+}
+
+#[test]
+fn deferred_work_runs_after_the_calling_task_or_immediately_outside_of_one() {
+    let (env, tasks) = start();
+    let (sender, receiver) = mpsc::channel();
+    let defer = move |env: &Env| {
+        let deferred_sender = sender.clone();
+        env.tasks.after_current_task(Box::new(move || deferred_sender.send("deferred").unwrap()));
+        sender.send("caller").unwrap();
+    };
+    let order = || [(); 2].map(|()| receiver.recv_timeout(TEST_TIMEOUT).unwrap());
+    defer(&env);
+    assert_eq!(order(), ["deferred", "caller"]);
+    tasks.spawn_on(0, Box::pin(async move { defer(&env) }));
+    assert_eq!(order(), ["caller", "deferred"]);
+    tasks.shutdown();
+}
+
+#[test]
+fn concurrent_disk_work_overlaps_and_ends_before_the_call_returns() {
+    let (started, changed, finished) = (Mutex::new(0), Condvar::new(), AtomicUsize::new(0));
+    RealDisk.run_concurrently(&|| {
+        let mut count = started.lock().unwrap();
+        *count += 1;
+        changed.notify_all();
+        assert!(!changed.wait_timeout_while(count, TEST_TIMEOUT, |count| *count < 2).unwrap().1.timed_out());
+        finished.fetch_add(1, Ordering::Relaxed);
+    });
+    assert_eq!(finished.into_inner(), started.into_inner().unwrap());
 }
 
 #[test]
