@@ -6,6 +6,8 @@ use std::os::fd::BorrowedFd;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 /// The access and creation mode for [`Disk::open`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
@@ -212,6 +214,23 @@ pub trait Disk: Send + Sync + 'static {
     fn run_concurrently(&self, work: &(dyn Fn() + Sync)) {
         work();
     }
+}
+
+/// Applies `work` to all items with [`Disk::run_concurrently`], and returns the results in an unspecified order.
+pub fn map_concurrently<I, R>(disk: &dyn Disk, items: I, work: impl Fn(I::Item) -> R + Sync) -> Vec<R>
+where
+    I: Iterator + Send,
+    R: Send,
+{
+    let (remaining, results) = (Mutex::new(items), Mutex::new(Vec::new()));
+    let next = || remaining.lock().next();
+    disk.run_concurrently(&|| {
+        while let Some(item) = next() {
+            let result = work(item);
+            results.lock().push(result);
+        }
+    });
+    results.into_inner()
 }
 
 /// A handle to an open directory.

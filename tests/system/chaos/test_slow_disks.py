@@ -4,6 +4,7 @@ import pytest
 
 from system.chaos.application import PARTITIONS, Application
 from system.harness.cluster import Cluster
+from system.harness.produce import wait_for_acks
 from system.harness.shim import STALL_MS, delay_syncs
 
 
@@ -49,3 +50,15 @@ def test_no_node_is_fenced_if_all_disks_are_slow(shim_cluster: Cluster) -> None:
     application.write("used")
     assert all(node.is_ready() and not node.log_lines("broker fenced") for node in cluster)
     assert [node.log_lines("election") for node in cluster] == elections
+
+
+def test_shutdown_flushes_many_logs_concurrently(shim_cluster: Cluster) -> None:
+    """Flushing one log at a time would take 100 seconds, which is longer than `stop` waits."""
+    cluster, partitions = shim_cluster, 500
+    cluster.create_topic("wide", partitions)
+    for _ in range(2):  # The first record of a partition is flushed together with its new files.
+        wait_for_acks(list(cluster), [("wide", index) for index in range(partitions)])
+    node = cluster.others(cluster.controller())[0]
+    delay_syncs(node, 200)
+    node.stop()
+    assert not node.log_lines("unclean shutdown")

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use chronik_env::fs::is_resource_exhausted;
+use chronik_env::fs::{is_resource_exhausted, map_concurrently};
 use chronik_protocol::types::{PartitionId, PartitionKey};
 use parking_lot::RwLock;
 use tracing::{error, warn};
@@ -199,8 +199,12 @@ impl Partitions {
         if let Err(e) = self.remove_queued() {
             warn!("cannot remove the directories of deleted or reassigned partitions before shutdown: {e}");
         }
+        // A log needs up to several fsyncs, so they are written concurrently. The loop below retries those that lacked
+        // file descriptors.
+        let open = self.all_open();
+        map_concurrently(&**self.dir.disk(), open.iter(), Partition::prepare_close);
         let mut clean = true;
-        for partition in self.all_open() {
+        for partition in open {
             clean &= partition.close();
             self.update_checkpoint(&partition);
         }

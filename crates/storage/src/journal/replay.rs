@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use chronik_env::fs::{Disk, File, OpenMode, is_disk_full, read_exact_at, read_file};
+use chronik_env::fs::{Disk, File, OpenMode, is_disk_full, map_concurrently, read_exact_at, read_file};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN, crc_of};
 use chronik_protocol::types::Offset;
-use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
 use super::format::{self, Entry, Predecessor, header_crc};
@@ -60,16 +59,11 @@ fn with_path(path: &Path, error: io::Error) -> io::Error {
 
 /// Replays several logs at a time, because each needs an fsync. Returns the number of missing or torn batches.
 fn replay_logs(disk: &dyn Disk, dir: &Path, logs: &BTreeMap<&str, LogBatches<'_>>) -> io::Result<usize> {
-    let (remaining, results) = (Mutex::new(logs.iter()), Mutex::new(Vec::new()));
-    let next = || remaining.lock().next();
-    disk.run_concurrently(&|| {
-        while let Some((name, batches)) = next() {
-            let log_dir = dir.join(name);
-            let result = replay_log(disk, &log_dir, batches).map_err(|error| with_path(&log_dir, error));
-            results.lock().push(result);
-        }
+    let results = map_concurrently(disk, logs.iter(), |(name, batches)| {
+        let log_dir = dir.join(name);
+        replay_log(disk, &log_dir, batches).map_err(|error| with_path(&log_dir, error))
     });
-    results.into_inner().into_iter().sum()
+    results.into_iter().sum()
 }
 
 /// Writes and flushes the batches of one log. Returns the number of batches that were missing or torn.
