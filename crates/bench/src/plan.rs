@@ -255,9 +255,10 @@ pub struct Plan {
     pub assigned_duration: Duration,
     /// Number of bytes that each fetch measurement of the `tls` section reads.
     pub fetched_bytes: u64,
-    /// The partition counts of the `scale` section. Apache Kafka runs only up to `kafka_partitions`, because it needs
-    /// minutes to create, load and delete more.
+    /// The partition counts of the `scale` section.
     pub scale_partitions: &'static [u32],
+    /// The most partitions with which Apache Kafka is measured. It needs minutes to create, load and delete more, and
+    /// rejects a topic with 10,000.
     pub kafka_partitions: u32,
     /// Number of requests per closed-loop benchmark with one request in flight. `pipelined_requests` applies with more
     /// in flight.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::bench::{Bench, MeasureError};
 use crate::plan::{FETCHES, FetchRow};
 use crate::results::Metric;
+use crate::subject::Broker;
 use crate::under_test::{BrokerUnderTest, sync_page_cache};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -15,6 +16,9 @@ pub fn round(bench: &mut Bench, brokers: &mut [BrokerUnderTest], round: u32) {
     for row in &FETCHES {
         for broker in brokers.iter_mut() {
             let subject = broker.process.broker();
+            if subject == Broker::Kafka && row.partitions > bench.plan.kafka_partitions {
+                continue;
+            }
             match measure(bench, broker, row, &format!("fetches-{round}-{}", row.partitions)) {
                 Ok((idle, waiting)) => {
                     bench.record(row.idle, subject, Ok(vec![(Metric::BrokerCpu, idle)]));
