@@ -56,7 +56,7 @@ def test_commands_do_not_believe_an_isolated_bootstrap_server(start_cluster):
         """
         command = [f"{word}" for word in isolated.cli_command(*arguments, "--output", "json")]
         text = subprocess.run(command, capture_output=True, text=True, check=False).stdout
-        document = json.loads(text)
+        document = json.loads(text or "null")
         return "" if isinstance(document, dict) and list(document) == ["error"] else text
 
     def fenced_nodes() -> list[int]:

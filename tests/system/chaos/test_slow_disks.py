@@ -55,10 +55,14 @@ def test_no_node_is_fenced_if_all_disks_are_slow(shim_cluster: Cluster) -> None:
 def test_shutdown_flushes_many_logs_concurrently(shim_cluster: Cluster) -> None:
     """Flushing one log at a time would take 100 seconds, which is longer than `stop` waits."""
     cluster, partitions = shim_cluster, 500
+    node = cluster.others(cluster.controller())[0]
+    node.stop()
+    node.settings["log.flush.offset.checkpoint.interval.ms"] = "3600000"  # Only the shutdown flushes the logs.
+    node.start()
+    cluster.wait_until("every node lists all brokers", cluster.is_formed)
     cluster.create_topic("wide", partitions)
     for _ in range(2):  # The first record of a partition is flushed together with its new files.
         wait_for_acks(list(cluster), [("wide", index) for index in range(partitions)])
-    node = cluster.others(cluster.controller())[0]
     delay_syncs(node, 200)
     node.stop()
     assert not node.log_lines("unclean shutdown")

@@ -199,8 +199,8 @@ impl Partitions {
         if let Err(e) = self.remove_queued() {
             warn!("cannot remove the directories of deleted or reassigned partitions before shutdown: {e}");
         }
-        // A log needs up to several fsyncs, so they are written concurrently. The loop below retries those that lacked
-        // file descriptors.
+        // Closing a log can take several fsyncs, so the logs are flushed concurrently. The loop below retries those
+        // that lacked file descriptors.
         let open = self.all_open();
         map_concurrently(&**self.dir.disk(), open.iter(), Partition::prepare_close);
         let mut clean = true;
