@@ -149,6 +149,15 @@ impl Client {
         Ok(self.reader.fetch_watermarks(topic, partition, TIMEOUT)?)
     }
 
+    /// Returns whether a partition's leader has learned of it. Another broker can list a new topic earlier, and
+    /// librdkafka does not retry an offset query.
+    pub fn is_known_to_leader(&self, topic: &str, partition: i32) -> TestResult<bool> {
+        match self.reader.fetch_watermarks(topic, partition, TIMEOUT) {
+            Err(KafkaError::MetadataFetch(RDKafkaErrorCode::UnknownTopicOrPartition)) => Ok(false),
+            watermarks => Ok(watermarks.map(|_| true)?),
+        }
+    }
+
     /// Returns the first offset whose timestamp is at least `timestamp`, or `None` if there is none.
     pub fn offset_for_time(&self, topic: &str, partition: i32, timestamp: i64) -> TestResult<Option<i64>> {
         let mut request = TopicPartitionList::new();

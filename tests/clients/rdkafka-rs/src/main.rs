@@ -253,6 +253,7 @@ impl Suite {
         self.until_listed(&topic, 0)?;
         self.client.create_topic(&topic, 1, &[RETAIN_FOREVER])?;
         self.until_listed(&topic, 1)?;
+        until("the leader knows the recreated topic", || self.client.is_known_to_leader(&topic, 0))?;
         let watermarks = self.client.watermarks(&topic, 0)?;
         expect("start and end offsets of the recreated topic", &watermarks, &(0, 0))
     }
