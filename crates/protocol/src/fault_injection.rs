@@ -6,9 +6,23 @@
 #[cfg(debug_assertions)]
 use std::cell::Cell;
 
-/// A bug that can be enabled deliberately.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+/// Generates [`Fault`] and [`Fault::ALL`] from one list.
+macro_rules! faults {
+    ($($(#[$doc:meta])* $fault:ident,)*) => {
+        /// A bug that can be enabled deliberately.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Fault {
+            $($(#[$doc])* $fault,)*
+        }
+
+        impl Fault {
+            /// All faults that can be injected.
+            pub const ALL: &[Fault] = &[$(Fault::$fault),*];
+        }
+    };
+}
+
+faults! {
     /// A new leader ignores producer sequence numbers, so a batch that is retried after a leader change is stored
     /// twice.
     ProducersUnknownToNewLeader,
@@ -49,31 +63,6 @@ pub enum Fault {
     AbortedReadAfterLeaderChange,
     /// A commit of the journal omits its fsync, so records are acknowledged before they are durable.
     AcknowledgedBeforeSynced,
-}
-
-impl Fault {
-    /// All faults that can be injected.
-    pub const ALL: [Fault; 19] = [
-        Fault::ProducersUnknownToNewLeader,
-        Fault::DeletedTopicLogReused,
-        Fault::ElectionIgnoresLogs,
-        Fault::IncompleteReplicaLeads,
-        Fault::TombstonesRemovedEarly,
-        Fault::OutdatedStrayReused,
-        Fault::LossyVoterVotes,
-        Fault::ReplicaLossUnnoticed,
-        Fault::LocalLogStartTrusted,
-        Fault::LatestOffsetUnconfirmed,
-        Fault::CommittedOffsetUnconfirmed,
-        Fault::NoMetadataReserve,
-        Fault::LocalClockTrusted,
-        Fault::FeatureLevelRaisedEarly,
-        Fault::LateEndTxnAccepted,
-        Fault::StaleMarkerAccepted,
-        Fault::StableOffsetPassesOpenTransaction,
-        Fault::AbortedReadAfterLeaderChange,
-        Fault::AcknowledgedBeforeSynced,
-    ];
 }
 
 #[cfg(debug_assertions)]

@@ -36,7 +36,8 @@ fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
 }
 
 /// Stops at the first seed that detects a bug. If `CHRONIK_INJECTED_FAULT_SEEDS` is set to N, it instead tries N / 10
-/// suitable seeds per bug and prints how many detect it.
+/// suitable seeds per bug and prints how many detect it. `CHRONIK_INJECTED_FAULT` selects bugs by name, separated by
+/// commas.
 #[test]
 #[ignore = "slow; run by `cargo xtask test --full`"]
 fn each_injected_fault_is_detected() {
@@ -58,7 +59,12 @@ fn each_injected_fault_is_detected() {
         println!("{fault:?}: detected in {} of {tried} seeds, first in {:?}", detections.len(), detections.first());
         detections.is_empty().then_some(fault)
     };
-    let searches = Fault::ALL.map(|fault| std::thread::spawn(move || search(fault)));
+    let names = std::env::var("CHRONIK_INJECTED_FAULT").ok();
+    let is_selected =
+        |fault: &&Fault| names.as_ref().is_none_or(|names| names.split(',').any(|name| name == format!("{fault:?}")));
+    let selected = Fault::ALL.iter().filter(is_selected);
+    let searches: Vec<_> = selected.map(|&fault| std::thread::spawn(move || search(fault))).collect();
+    assert!(!searches.is_empty(), "CHRONIK_INJECTED_FAULT names no fault");
     let missed: Vec<_> = searches.into_iter().filter_map(|search| search.join().expect("a search panicked")).collect();
     assert_eq!(missed, []);
 }
