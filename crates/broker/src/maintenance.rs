@@ -177,7 +177,7 @@ fn schedule_blocking(
                 _ = ticks.tick() => {
                     let _guard = lock.lock().await;
                     let shared = broker.clone();
-                    // If the job panics or the thread pool has shut down, the next tick tries again.
+                    // The job has no result only if the thread pool has shut down.
                     blocking_on(&*broker.env.tasks, pool, move || work(&shared)).await;
                 }
             }

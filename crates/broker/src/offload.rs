@@ -38,7 +38,7 @@ pub(crate) async fn offload_if_many(env: &Env, items: usize) {
 }
 
 /// Polls a request. If it calls [`offload`], `request` is replaced by a future for its result, and dropping that future
-/// cancels the request. The result is `abandoned()` if the request panics on the bulk thread or the thread has stopped.
+/// cancels the request. The result is `abandoned()` if the bulk thread has stopped.
 pub(crate) fn poll<T: Send + 'static>(
     request: &mut BoxFuture<'static, T>,
     cx: &mut Context<'_>,

@@ -111,11 +111,9 @@ impl Reconciler {
             if stage == Stage::Roles && !new_image.shares_brokers(&old_image) {
                 self.groups.on_brokers_changed();
             }
-            let mut is_aborted = false;
             if let Some(job) = job {
-                let result = job.await;
-                is_aborted = result.is_none();
-                (retry_at, backoff) = match result.unwrap_or_else(|| Err(io::Error::other("the job was aborted"))) {
+                let Some(result) = job.await else { break };
+                (retry_at, backoff) = match result {
                     Ok(()) => (None, INITIAL_RETRY_BACKOFF),
                     Err(e) => {
                         warn!(?stage, ?backoff, "cannot apply a metadata change; retrying after the backoff: {e}");
@@ -123,14 +121,12 @@ impl Reconciler {
                     }
                 };
             }
-            // A stage that returns an error remembers its unfinished work. After a panic, the change is applied again.
-            if !is_aborted {
-                if stage == Stage::Roles && concerns_later_stages(&self.forwarded.borrow(), &new_image) {
-                    self.forwarded.send_replace(new_image.clone());
-                }
-                self.applied_offsets[stage as usize].send_replace(new_image.offset());
-                old_image = new_image;
+            // A stage that returns an error remembers its unfinished work.
+            if stage == Stage::Roles && concerns_later_stages(&self.forwarded.borrow(), &new_image) {
+                self.forwarded.send_replace(new_image.clone());
             }
+            self.applied_offsets[stage as usize].send_replace(new_image.offset());
+            old_image = new_image;
             let retry = async {
                 sleep_until(retry_at?).await;
                 Some(())
@@ -138,7 +134,7 @@ impl Reconciler {
             tokio::select! {
                 biased;
                 () = stop.wait() => break,
-                changed = images.changed(), if !is_aborted => if changed.is_err() { break },
+                changed = images.changed() => if changed.is_err() { break },
                 Some(()) = retry => {}
             }
         }

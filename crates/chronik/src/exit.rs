@@ -1,7 +1,10 @@
-//! Fatal errors of the process, each with a message for the operator and an exit code. Codes 74 and 78 follow
+//! Fatal errors of the process, each with a message for the operator and an exit code. Codes 70, 74 and 78 follow
 //! `sysexits.h`.
 
 use std::fmt;
+
+/// The exit code of a node after a panic, such as a failed assertion.
+pub const INTERNAL_ERROR_CODE: i32 = 70;
 
 /// An error that makes the process exit with a nonzero code.
 #[derive(Debug)]

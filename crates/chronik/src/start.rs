@@ -7,11 +7,11 @@ use std::time::Instant;
 
 use chronik_broker::{Broker, DataDirError, StartError};
 use chronik_env::real;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use crate::args::{Run, VERSION};
 use crate::ephemeral::EphemeralDir;
-use crate::exit::Failure;
+use crate::exit::{Failure, INTERNAL_ERROR_CODE};
 use crate::ready::{Ready, ReadyFile};
 use crate::secure::token;
 use crate::{banner, logging, port_owner, process_lookup, settings};
@@ -29,6 +29,7 @@ pub fn run(Run { start: args, supervision }: &Run) -> Result<(), Failure> {
     }
     let resolved = settings::resolve(args, ephemeral_dir.as_deref())?;
     let log = Arc::new(logging::init().map_err(Failure::Config)?);
+    exit_on_panic();
     for warning in &resolved.warnings {
         warn!("{warning}");
     }
@@ -105,6 +106,22 @@ pub fn run(Run { start: args, supervision }: &Run) -> Result<(), Failure> {
         Some(stopped) => stopped.map(|_| ()),
         None => Err(Failure::Fatal("the broker's main task exited unexpectedly; see the log for details".into())),
     }
+}
+
+/// Makes a panic on any thread end the process (decision 0070). The thread does not unwind, so it keeps its locks and
+/// no other thread sees the state that it was changing. The next start recovers as after a crash.
+fn exit_on_panic() {
+    let print_panic = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        print_panic(panic);
+        error!(
+            thread = std::thread::current().name(),
+            location = panic.location().map(ToString::to_string),
+            cause = panic.payload_as_str(),
+            "stopping because of an internal error; restart the node, and report this message as a bug"
+        );
+        std::process::exit(INTERNAL_ERROR_CODE);
+    }));
 }
 
 /// The phase that the broker was in when it was stopped.

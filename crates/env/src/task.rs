@@ -102,8 +102,8 @@ where
     blocking_on(tasks, Pool::Blocking, work)
 }
 
-/// Queues `work` for `pool` immediately, and returns a future for its result. The future yields `None` if the work
-/// panicked or the pool has shut down.
+/// Queues `work` for `pool` immediately, and returns a future for its result. The future yields `None` if the pool
+/// has shut down.
 pub fn blocking_on<T, W>(tasks: &dyn Tasks, pool: Pool, work: W) -> impl Future<Output = Option<T>> + Send + use<T, W>
 where
     T: Send + 'static,

@@ -366,7 +366,7 @@ class Cluster(Endpoint):
             node.assert_running()
 
     def assert_no_panics(self) -> None:
-        """Searches the nodes' logs for panics, because a thread can panic without terminating the process."""
+        """Searches the nodes' logs for panics, because a test may restart a node without checking how it exited."""
         for node in self:
             panics = node.log_lines("panicked at")
             assert not panics, f"{node.name} panicked {len(panics)} times: {panics[0]}"

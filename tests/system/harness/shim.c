@@ -1,12 +1,16 @@
 // An LD_PRELOAD library that delays fsyncs, and delays or fails DNS lookups. The files that SYNC_DELAY_FILE and
 // LOOKUP_DELAY_FILE name hold the delays in milliseconds. They are read again while a call waits, so lowering a delay
-// releases the call. A negative lookup delay makes lookups fail.
+// releases the call. A negative lookup delay makes lookups fail. While the file that CLOCK_FAILURE_FILE names exists,
+// the thread CLOCK_FAILURE_THREAD cannot read the clock, which makes Rust's standard library panic.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <netdb.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
+#include <sys/prctl.h>
 #include <sys/syscall.h>
+#include <time.h>
 #include <unistd.h>
 
 static long delay_ms(const char *variable) {
@@ -41,4 +45,14 @@ int getaddrinfo(const char *host, const char *service, const struct addrinfo *hi
     delay("LOOKUP_DELAY_FILE");
     __typeof__(getaddrinfo) *real = dlsym(RTLD_NEXT, "getaddrinfo");
     return real(host, service, hints, result);
+}
+
+int clock_gettime(clockid_t clock, struct timespec *time) {
+    static __typeof__(clock_gettime) *real;
+    const char *thread = getenv("CLOCK_FAILURE_THREAD");
+    char name[16];
+    if (thread && !prctl(PR_GET_NAME, name) && !strcmp(name, thread) && !access(getenv("CLOCK_FAILURE_FILE"), F_OK))
+        return -1;
+    if (!real) real = dlsym(RTLD_NEXT, "clock_gettime");
+    return real(clock, time);
 }

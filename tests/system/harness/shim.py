@@ -1,4 +1,4 @@
-"""Injects slow fsyncs and DNS faults into nodes, with the `LD_PRELOAD` library in `shim.c`.
+"""Injects slow fsyncs, DNS faults and panics into nodes, with the `LD_PRELOAD` library in `shim.c`.
 
 This module is a pytest plugin.
 """
@@ -30,14 +30,20 @@ def write_delay(path: Path, delay_ms: int) -> None:
     path.with_suffix(".new").replace(path)
 
 
-@pytest.fixture
-def shim_cluster(start_cluster: Callable[..., Cluster]) -> Iterator[Cluster]:
-    """Three nodes that have loaded the library. They advertise a host name, so that they have to resolve it."""
-    cluster = start_cluster(nodes=3, start=False)
+def preload(cluster: Cluster) -> None:
+    """Builds the library, and makes the nodes load it at their next start."""
     library = cluster.work / "shim.so"
     run("cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_suffix(".c"), "-ldl")
     for node in cluster:
         node.environment["LD_PRELOAD"] = f"{library}"
+
+
+@pytest.fixture
+def shim_cluster(start_cluster: Callable[..., Cluster]) -> Iterator[Cluster]:
+    """Three nodes that have loaded the library. They advertise a host name, so that they have to resolve it."""
+    cluster = start_cluster(nodes=3, start=False)
+    preload(cluster)
+    for node in cluster:
         for kind in ("sync", "lookup"):
             node.environment[f"{kind.upper()}_DELAY_FILE"] = f"{node.log.with_suffix(f'.{kind}-delay')}"
         node.peer_address = node.bootstrap.replace(HOST, "localhost")

@@ -6,28 +6,13 @@ use std::sync::Arc;
 
 use chronik_env::fs::{is_resource_exhausted, map_concurrently};
 use chronik_protocol::types::{PartitionId, PartitionKey};
-use parking_lot::RwLock;
 use tracing::{error, warn};
 
-use super::open_partitions::OpenPartitions;
 use super::{ListedOffsets, Partition, Partitions};
 use crate::topics::META;
 
 /// The number of concurrent fsyncs in a checkpoint of the journal. It leaves an fsync thread free for large batches.
 const CHECKPOINT_SYNCS: usize = 3;
-
-/// Guard that, when dropped, clears the mark that a partition's log is being closed. After a panic, the partition is
-/// removed from the map of open partitions, so the next request reopens it.
-struct ClosingGuard<'a> {
-    open: &'a RwLock<OpenPartitions>,
-    is_closed: bool,
-}
-
-impl Drop for ClosingGuard<'_> {
-    fn drop(&mut self) {
-        self.open.write().end_closing(self.is_closed);
-    }
-}
 
 impl Partitions {
     /// Flushes all open logs, closes those that have not been used since the previous call, and writes the checkpoint
@@ -179,15 +164,15 @@ impl Partitions {
             }
             open.begin_closing(partition.key);
         }
-        let mut closing = ClosingGuard { open: &self.open, is_closed: true };
         self.apply_retention_to(partition);
-        closing.is_closed = partition.close();
-        if closing.is_closed {
+        let is_closed = partition.close();
+        if is_closed {
             self.update_checkpoint(partition);
             let expires_ms = partition.oldest_expires_ms().unwrap_or(i64::MIN);
             self.retention_due_ms.lock().insert(partition.key, expires_ms);
         }
-        closing.is_closed
+        self.open.write().end_closing(is_closed);
+        is_closed
     }
 
     /// Closes every open log. Returns whether all data is durable, which a clean shutdown requires. Call

@@ -5,7 +5,6 @@
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
@@ -188,8 +187,7 @@ fn lower_thread_priority() {
 
 fn join(threads: Vec<JoinHandle<()>>) {
     for thread in threads {
-        // The result of joining the thread is ignored, because panics in tasks and jobs are caught and have already
-        // been reported.
+        // A join fails only after a panic, which the panic hook has already reported.
         let _ = thread.join();
     }
 }
@@ -227,12 +225,10 @@ impl JobQueue {
         self.wake.notify_all();
     }
 
-    /// Runs jobs until the queue is closed and empty. A job that panics does not stop the thread.
+    /// Runs jobs until the queue is closed and empty.
     fn serve(&self) {
         while let Some(job) = self.next() {
-            // After a panic the submitter receives no result, and must assume that any state shared with the job is
-            // inconsistent.
-            let _ = catch_unwind(AssertUnwindSafe(job));
+            job();
         }
     }
 

@@ -104,21 +104,6 @@ fn full_pools_do_not_delay_the_metadata_log() {
 }
 
 #[test]
-fn panic_affects_only_its_own_task() {
-    let (env, tasks) = start();
-    for _ in 0..4 {
-        env.tasks.run_blocking(Box::new(|| panic!("intentional test panic")));
-        env.tasks.spawn_control(Box::pin(async { panic!("intentional test panic") }));
-    }
-    assert_eq!(tasks.run(async { panic!("intentional test panic") }), None::<()>);
-    let (sender, receiver) = mpsc::channel();
-    env.tasks.run_blocking(Box::new(move || sender.send(7).unwrap()));
-    assert_eq!(receiver.recv_timeout(TEST_TIMEOUT), Ok(7));
-    assert_eq!(tasks.run(async { 8 }), Some(8));
-    tasks.shutdown();
-}
-
-#[test]
 fn shutdown_finishes_jobs_drops_futures_and_rejects_new_work() {
     let (env, tasks) = start();
     let done = Arc::new(Mutex::new(Vec::new()));

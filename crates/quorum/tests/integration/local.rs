@@ -277,7 +277,7 @@ impl Tasks for SaturatedTasks {
     }
 }
 
-/// A task spawner that, on request, drops the next blocking job and everything that it owns, as a panic would.
+/// A task spawner that, on request, drops the next blocking job and everything that it owns, as a stopped pool would.
 struct JobDroppingTasks {
     tasks: Arc<dyn Tasks>,
     drops_next: AtomicBool,
@@ -303,9 +303,9 @@ impl Tasks for JobDroppingTasks {
     }
 }
 
-/// The log's contents are unknown after an I/O job panics, so the next shutdown must not count as clean.
+/// The log's contents are unknown after an I/O job is dropped, so the next shutdown must not count as clean.
 #[tokio::test]
-async fn log_fails_if_its_io_job_panics() {
+async fn log_fails_if_its_io_job_is_dropped() {
     for is_closing in [false, true] {
         let env = env_on(&new_disk(1));
         let tasks = Arc::new(JobDroppingTasks { tasks: Arc::clone(&env.tasks), drops_next: AtomicBool::new(false) });

@@ -1,8 +1,6 @@
 //! Makes a partition's records durable. Small batches wait for a commit of the journal, which all partitions share.
 //! Other batches wait for an fsync of the log, and all appends that arrive while it runs share the next one.
 
-use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -142,13 +140,11 @@ impl Partition {
     /// Runs an fsync with the state lock released, and then applies its result.
     fn run_sync(&self, state: &mut MutexGuard<'_, State>, ticket: &SyncTicket) {
         let started_at = Instant::now();
-        // A panic is caught so that the partition's fsync is not marked as running forever.
-        let run = || catch_unwind(AssertUnwindSafe(|| ticket.run()));
         // An fsync that no acknowledgment waits for can cover a whole segment, so its duration says little about the
         // disk.
         let is_timed = state.needs_flush();
-        let run = || if is_timed { self.dir.time_sync(run) } else { run() };
-        let result = MutexGuard::unlocked(state, run).unwrap_or_else(|_| Err(io::Error::other("the fsync panicked")));
+        let run = || if is_timed { self.dir.time_sync(|| ticket.run()) } else { ticket.run() };
+        let result = MutexGuard::unlocked(state, run);
         self.metrics.record_sync(started_at.elapsed());
         state.sync = SyncState::Idle;
         self.sync_finished.notify_all();

@@ -237,7 +237,7 @@ impl Fetcher {
                 warn!(
                     leader = %self.leader,
                     topics = topic_count,
-                    "the task that appends fetched records panicked or was shut down; resetting the fetch session"
+                    "the task that appends fetched records was shut down; resetting the fetch session"
                 );
                 ReplicaFetchSession::default()
             }

@@ -243,8 +243,8 @@ pub enum OpenError {
     /// The `quorum-state` file is missing, malformed or unreadable.
     #[error(transparent)]
     QuorumState(#[from] crate::log::raft::QuorumStateError),
-    /// The I/O thread panicked or was shut down before it finished the operation.
-    #[error("a metadata log operation did not complete because its I/O thread panicked or was shut down")]
+    /// The I/O thread was shut down before it finished the operation.
+    #[error("a metadata log operation did not complete because its I/O thread was shut down")]
     Stopped,
 }
 

@@ -25,8 +25,8 @@ use crate::log::{NotCommitted, Proposal, ProposeError, TransferError};
 /// The maximum size in bytes of a batch with several entries. It bounds how much must be read to get a single entry.
 const MAX_BATCH_BYTES: usize = 1 << 20;
 
-/// The failure reason if an I/O job never hands the log back, for example because it panicked.
-const IO_JOB_LOST: &str = "an I/O thread panicked or was shut down while it was using the log";
+/// The failure reason if an I/O job never hands the log back.
+const IO_JOB_LOST: &str = "an I/O thread was shut down while it was using the log";
 
 /// The state that is handed to the Raft driver when a standalone node becomes the first quorum member.
 pub(super) struct QuorumHandoff {
@@ -230,7 +230,7 @@ impl StandaloneWriter {
     /// snapshot threshold is next reached.
     async fn finish_snapshot(&mut self, written: Option<io::Result<SnapshotId>>) {
         let dir = self.cx.location.dir.display();
-        let id = match written.unwrap_or_else(|| Err(io::Error::other("the I/O thread panicked or was shut down"))) {
+        let id = match written.unwrap_or_else(|| Err(io::Error::other("the I/O thread was shut down"))) {
             Ok(id) => id,
             Err(error) => {
                 tracing::error!(%dir, %error, "cannot write a metadata snapshot; keeping the log and retrying at the next snapshot threshold");

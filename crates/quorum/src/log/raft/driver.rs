@@ -2,7 +2,6 @@
 //! publishes the metadata image as entries commit.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -169,17 +168,17 @@ impl Driver {
             self.engine.campaign();
         }
         let done = loop {
-            self.catch_panic(Self::process_effects);
+            self.process_effects();
             let command = tokio::select! {
                 biased;
                 flushed = join_job(&mut self.flush_job), if self.flush_job.is_some() => {
-                    self.catch_panic(|driver| driver.on_flush_complete(flushed));
+                    self.on_flush_complete(flushed);
                     continue;
                 }
                 // The only member of a quorum needs no heartbeat or election timer, so Raft ticks run only while a
                 // ReadIndex request or a log write may need a retry.
                 _ = ticks.tick(), if !self.is_sole_member() || self.has_pending_retry() => {
-                    self.catch_panic(Self::on_tick);
+                    self.on_tick();
                     continue;
                 }
                 written = join_job(&mut self.cx.snapshot), if self.cx.snapshot.is_some() => {
@@ -198,12 +197,12 @@ impl Driver {
                 if let LogCommand::Close(done) = command {
                     break Some(done);
                 }
-                self.catch_panic(|driver| driver.handle_command(command));
+                self.handle_command(command);
                 remaining -= 1;
                 match inbox.try_recv() {
                     Ok(next) if remaining > 0 => command = next,
                     Ok(next) => {
-                        self.catch_panic(|driver| driver.handle_command(next));
+                        self.handle_command(next);
                         break None;
                     }
                     Err(_) => break None,
@@ -218,17 +217,6 @@ impl Driver {
         if let Some(done) = done {
             // A send error is ignored because the caller may have stopped waiting.
             let _ = done.send(());
-        }
-    }
-
-    /// Runs `work` and marks the log as failed if it panics. The Raft engine panics if another member contradicts
-    /// entries committed on this node, for example after a disk has lost flushed data.
-    fn catch_panic(&mut self, work: impl FnOnce(&mut Self)) {
-        if catch_unwind(AssertUnwindSafe(|| work(self))).is_err() {
-            self.fail(
-                "Raft processing panicked, which can mean that this node's metadata log conflicts with that of \
-                 another member; see the preceding panic message",
-            );
         }
     }
 
@@ -543,7 +531,7 @@ impl Driver {
     fn on_flush_complete(&mut self, flushed: Option<FlushResult>) {
         self.cx.published.metrics().flushes.finish(self.flush_started.0, self.cx.env.clock.monotonic_ms());
         let Some(FlushResult { log, writes, result, failed_cleanup }) = flushed else {
-            return self.fail("the flush thread panicked or was shut down");
+            return self.fail("the flush thread was shut down");
         };
         self.log = Some(log);
         // If deleting the segments that a snapshot covers failed, it is retried with the next write.
@@ -614,7 +602,7 @@ impl Driver {
         self.abandon_proposals();
         if self.flush_job.is_some() {
             let flushed = join_job(&mut self.flush_job).await;
-            self.catch_panic(|driver| driver.on_flush_complete(flushed));
+            self.on_flush_complete(flushed);
         }
         let state_file = self.cx.state_file.clone();
         if let Some(log_end) = self.cx.published.lost_log_end() {

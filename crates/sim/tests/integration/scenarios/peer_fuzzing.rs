@@ -3,8 +3,7 @@
 
 mod arbitrary;
 
-use std::cell::Cell;
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,11 +27,6 @@ use crate::seeds::{bounded, env_number};
 
 const SEEDS: u64 = 10;
 const MESSAGES: usize = 1_000;
-
-thread_local! {
-    /// The number of panics in this thread's simulation. A broker survives some, so they must be counted.
-    static PANICS: Cell<usize> = const { Cell::new(0) };
-}
 
 struct Peer {
     brokers: Brokers,
@@ -65,7 +59,6 @@ impl Peer {
         };
         let has_responded = matches!(timeout(Duration::from_millis(100), exchange).await, Ok(Ok(_)));
         self.streams[node] = has_responded.then_some(stream);
-        assert_eq!(PANICS.get(), 0, "a node panicked; the latest request was {request:?}");
         has_responded
     }
 }
@@ -73,16 +66,8 @@ impl Peer {
 /// Runs `script` once for each seed against a cluster that has the topic `t`. The script receives the index of the
 /// active controller.
 fn fuzz(script: impl AsyncFn(&mut Peer, usize) + Copy + 'static) {
-    static HOOK: Once = Once::new();
-    HOOK.call_once(|| {
-        let previous = std::panic::take_hook();
-        std::panic::set_hook(Box::new(move |info| {
-            PANICS.set(PANICS.get() + 1);
-            previous(info);
-        }));
-    });
     for seed in env_number("CHRONIK_FUZZ_SEED").map_or(0..bounded(SEEDS), |seed| seed..seed + 1) {
-        PANICS.set(0);
+        println!("seed {seed}");
         let trace = run_cluster(async move |brokers, [controller, ..]| {
             create_replicated_topic(&brokers, &[0, 1, 2]).await;
             let image = brokers.with_cluster(move |cluster| cluster.controllers()()[controller].image()).await;
@@ -97,7 +82,6 @@ fn fuzz(script: impl AsyncFn(&mut Peer, usize) + Copy + 'static) {
             let logs = peer.brokers.with_cluster(|cluster| cluster.controllers()()).await;
             assert!(logs.iter().all(|node| !node.log().has_failed()), "a metadata log failed with seed {seed}");
         });
-        assert_eq!(PANICS.get(), 0, "a node panicked with seed {seed}");
         let exit =
             trace.iter().find(|line| line.contains(" exits: ") && !line.contains("was removed from the cluster"));
         assert_eq!(exit, None, "a node exited with seed {seed}");
