@@ -202,6 +202,16 @@ groups:
           description: >-
             Clients and nodes that depend on it cannot connect. Replace it in the {{ $labels.store }} of listener
             {{ $labels.listener }}. The node reloads the file without a restart.
+      - alert: ChronikCertificateRejected
+        expr: chronik_certificate_reload_failed == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          runbook_url: docs/guides/runbooks.md#chronikcertificaterejected
+          summary: "Listener {{ $labels.listener }} on {{ $labels.instance }} has rejected a new keystore or truststore"
+          description: >-
+            The node uses the previous one until it restarts. Its log has the reason. Correct the file before you
+            restart the node.
       - alert: ChronikTrustedCertificateExpired
         expr: time() - chronik_certificate_expiration_timestamp_seconds{store="truststore"} > 0
         labels: {severity: warning}

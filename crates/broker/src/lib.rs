@@ -65,6 +65,8 @@ mod reconciler;
 
 mod replication;
 
+mod certificates;
+
 mod peers;
 
 mod groups;

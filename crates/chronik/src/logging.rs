@@ -27,6 +27,7 @@ const LOGGERS: &[&str] = &[
     "chronik_broker.authorization.access",
     "chronik_broker.backpressure.responses",
     "chronik_broker.budget",
+    "chronik_broker.certificates",
     "chronik_broker.clock",
     "chronik_broker.directory.checkpoints",
     "chronik_broker.directory.data_dir",

@@ -110,7 +110,12 @@ pub fn valid_since(text: &str) -> Option<i64> {
 /// Returns `None` if there is no readable certificate or it lacks that extension.
 pub fn certificate_hosts(text: &str) -> Option<Vec<String>> {
     let certificate = pem::sections(text)?.into_iter().find(|section| section.label == "CERTIFICATE")?;
-    let (_, certificate) = X509Certificate::from_der(&certificate.der).ok()?;
+    hosts(&certificate.der)
+}
+
+/// Returns the DNS names and IP addresses in the subject alternative names of a DER certificate.
+pub(crate) fn hosts(certificate: &[u8]) -> Option<Vec<String>> {
+    let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     let names = certificate.subject_alternative_name().ok()??;
     let name = |name: &GeneralName<'_>| match name {
         GeneralName::DNSName(name) => Some((*name).to_owned()),

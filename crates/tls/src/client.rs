@@ -4,7 +4,7 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use chronik_config::{Store, TlsConfig, TlsVersions};
+use chronik_config::{Store, TlsVersions};
 use chronik_env::fs::Disk;
 use chronik_env::net::Stream;
 use rustls::ClientConfig;
@@ -38,7 +38,7 @@ pub const NODE_ALPN: &[u8] = b"chronik-node";
 /// A TLS client configuration that performs handshakes on outgoing connections.
 #[derive(Clone, Debug)]
 pub struct Connector {
-    config: Arc<ClientConfig>,
+    pub(crate) config: Arc<ClientConfig>,
     server_verifier: Arc<ServerVerifier>,
     subject: String,
 }
@@ -51,8 +51,19 @@ impl Connector {
     /// Returns [`TlsError`] if a store is missing or malformed, its password is wrong, or the key or TLS versions are
     /// unusable.
     pub fn load(client: &ClientTls, disk: &dyn Disk) -> Result<Self, TlsError> {
-        let trusted = match &client.truststore {
-            Some(store) => store::trusted(store, &store::read_bytes(store, disk)?)?,
+        let truststore = store::read_optional(&client.truststore, disk)?;
+        let keystore = store::read_optional(&client.keystore, disk)?;
+        Connector::build(client, truststore.as_deref(), keystore.as_deref())
+    }
+
+    /// Creates a connector from the contents of the stores that `client` specifies.
+    pub(crate) fn build(
+        client: &ClientTls,
+        truststore: Option<&[u8]>,
+        keystore: Option<&[u8]>,
+    ) -> Result<Self, TlsError> {
+        let trusted = match client.truststore.as_ref().zip(truststore) {
+            Some((store, bytes)) => store::trusted(store, bytes)?,
             None => TrustedCertificates::from_system(),
         };
         let provider = crate::provider(&[]);
@@ -61,9 +72,9 @@ impl Connector {
         let builder = ClientConfig::builder_with_provider(provider.clone());
         let builder = builder.with_protocol_versions(&crate::versions(client.versions))?;
         let builder = builder.dangerous().with_custom_certificate_verifier(server_verifier.clone());
-        let (config, subject) = match &client.keystore {
-            Some(store) => {
-                let identity = store::identity(store, &store::read_bytes(store, disk)?)?;
+        let (config, subject) = match client.keystore.as_ref().zip(keystore) {
+            Some((store, bytes)) => {
+                let identity = store::identity(store, bytes)?;
                 let subject = identity.chain.first().and_then(|leaf| subject(leaf)).unwrap_or_default();
                 (builder.with_client_cert_resolver(identity.into_cert_resolver(&provider)?), subject)
             }
@@ -76,24 +87,6 @@ impl Connector {
     /// is no client certificate.
     pub fn subject(&self) -> &str {
         &self.subject
-    }
-
-    /// Creates the connector for inter-node connections, which reuses the keystore and truststore of the inter-node
-    /// `listener`.
-    ///
-    /// # Errors
-    ///
-    /// See [`Connector::load`].
-    pub fn for_nodes(listener: &TlsConfig, disk: &dyn Disk) -> Result<Self, TlsError> {
-        let client = ClientTls {
-            truststore: listener.truststore.clone(),
-            keystore: Some(listener.keystore.clone()),
-            verify_hostname: listener.verify_hostname,
-            versions: listener.versions,
-        };
-        let mut connector = Connector::load(&client, disk)?;
-        Arc::make_mut(&mut connector.config).alpn_protocols = vec![NODE_ALPN.to_vec()];
-        Ok(connector)
     }
 
     /// Performs the TLS handshake on `stream`. `host` is the name that the server's certificate is verified against.

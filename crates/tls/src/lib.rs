@@ -30,6 +30,7 @@ mod ec;
 mod entries;
 mod jks;
 mod pem;
+mod renewal;
 mod server;
 mod store;
 mod stream;
@@ -42,7 +43,8 @@ mod version_1;
 
 pub use authority::{AuthorityError, CertificateAuthority, IssuedCertificate, certificate_hosts, valid_since};
 pub use client::{ClientTls, Connector, NODE_ALPN};
-pub use server::{AcceptedClient, ClientChain, HandshakeError, TlsServer, linger};
+pub use renewal::{ListenerUse, RenewalError};
+pub use server::{AcceptedClient, ClientChain, HandshakeError, Reload, TlsServer, linger};
 pub use store::TlsError;
 pub use validity::CertificateValidity;
 

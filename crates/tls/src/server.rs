@@ -13,6 +13,7 @@ use rustls::{InvalidMessage, ServerConfig};
 use tokio::io::AsyncReadExt;
 use tokio_rustls::TlsAcceptor;
 
+use crate::client::{ClientTls, Connector, NODE_ALPN};
 use crate::store::{self, TlsError};
 use crate::stream::SecureStream;
 use crate::subject::subject;
@@ -26,15 +27,28 @@ const SEND_BUFFER_BYTES: usize = 256 << 10;
 /// The TLS state of one listener, built from its settings and store contents. Use [`TlsServer::reload_if_changed`] to
 /// pick up changes to either.
 pub struct TlsServer {
-    config: TlsConfig,
+    pub(crate) config: TlsConfig,
     files: StoreBytes,
-    acceptor: TlsAcceptor,
+    /// The listener's own certificate.
+    pub(crate) leaf: CertificateDer<'static>,
+    pub(crate) acceptor: TlsAcceptor,
     /// The client certificate verifier, or `None` if the listener does not request client certificates.
     client_verifier: Option<Arc<ClientVerifier>>,
     certificates: Vec<CertificateValidity>,
 }
 
-#[derive(PartialEq, Eq)]
+/// The part of a listener's TLS configuration that [`TlsServer::reload_if_changed`] replaces.
+#[derive(Clone, Copy, Debug)]
+pub enum Reload {
+    /// Both stores and all other settings.
+    Everything,
+    /// Only the keystore.
+    Keystore,
+    /// Only the truststore.
+    Truststore,
+}
+
+#[derive(Clone, PartialEq, Eq)]
 struct StoreBytes {
     keystore: Vec<u8>,
     truststore: Option<Vec<u8>>,
@@ -84,10 +98,9 @@ pub enum HandshakeError {
 
 impl StoreBytes {
     fn read(config: &TlsConfig, disk: &dyn Disk) -> Result<Self, TlsError> {
-        let truststore = config.truststore.as_ref();
         Ok(StoreBytes {
             keystore: store::read_bytes(&config.keystore, disk)?,
-            truststore: truststore.map(|store| store::read_bytes(store, disk)).transpose()?,
+            truststore: store::read_optional(&config.truststore, disk)?,
         })
     }
 }
@@ -103,18 +116,35 @@ impl TlsServer {
         TlsServer::build(config, StoreBytes::read(config, disk)?)
     }
 
-    /// Rereads the keystore and truststore, and returns a new server if their contents or the TLS settings have
-    /// changed. Returns `None` if nothing has changed.
+    /// Rereads `part` of `config`, and returns a new server if its settings or the contents of its stores have changed.
+    /// Returns `None` if nothing has changed.
     ///
     /// # Errors
     ///
     /// See [`TlsServer::load`]. The current server remains usable.
-    pub fn reload_if_changed(&self, config: &TlsConfig, disk: &dyn Disk) -> Result<Option<Self>, TlsError> {
-        let files = StoreBytes::read(config, disk)?;
-        if self.files == files && self.config == *config {
+    pub fn reload_if_changed(
+        &self,
+        config: &TlsConfig,
+        part: Reload,
+        disk: &dyn Disk,
+    ) -> Result<Option<Self>, TlsError> {
+        let (config, files) = match part {
+            Reload::Everything => (config.clone(), StoreBytes::read(config, disk)?),
+            Reload::Keystore => (
+                TlsConfig { keystore: config.keystore.clone(), ..self.config.clone() },
+                StoreBytes { keystore: store::read_bytes(&config.keystore, disk)?, ..self.files.clone() },
+            ),
+            Reload::Truststore => (
+                TlsConfig { truststore: config.truststore.clone(), ..self.config.clone() },
+                StoreBytes { truststore: store::read_optional(&config.truststore, disk)?, ..self.files.clone() },
+            ),
+        };
+        // Without a truststore, the current `ssl.client.auth` would not be enforced.
+        let drops_only_truststore = matches!(part, Reload::Truststore) && config.truststore.is_none();
+        if drops_only_truststore || self.files == files && self.config == config {
             return Ok(None);
         }
-        TlsServer::build(config, files).map(Some)
+        TlsServer::build(&config, files).map(Some)
     }
 
     fn build(config: &TlsConfig, files: StoreBytes) -> Result<Self, TlsError> {
@@ -126,6 +156,7 @@ impl TlsServer {
         if let Some(Ok(trusted)) = &trusted {
             certificates.extend(validity::of_store("truststore", trusted.certificates()));
         }
+        let leaf = identity.chain.first().cloned().ok_or(rustls::Error::NoCertificatesPresented)?;
         let provider = crate::provider(&config.cipher_suites);
         let cert_resolver = identity.into_cert_resolver(&provider)?;
         let builder = ServerConfig::builder_with_provider(provider.clone());
@@ -142,7 +173,34 @@ impl TlsServer {
         };
         let server = builder.with_cert_resolver(cert_resolver);
         let acceptor = TlsAcceptor::from(Arc::new(server));
-        Ok(TlsServer { config: config.clone(), files, acceptor, client_verifier, certificates })
+        Ok(TlsServer { config: config.clone(), files, leaf, acceptor, client_verifier, certificates })
+    }
+
+    /// Creates a connector for inter-node connections, with the same keystore and truststore as this server.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`TlsError`] if the truststore is malformed.
+    pub fn node_connector(&self) -> Result<Connector, TlsError> {
+        let client = ClientTls {
+            truststore: self.config.truststore.clone(),
+            keystore: Some(self.config.keystore.clone()),
+            verify_hostname: self.config.verify_hostname,
+            versions: self.config.versions,
+        };
+        let mut connector = Connector::build(&client, self.files.truststore.as_deref(), Some(&self.files.keystore))?;
+        Arc::make_mut(&mut connector.config).alpn_protocols = vec![NODE_ALPN.to_vec()];
+        Ok(connector)
+    }
+
+    /// Returns the subject of the listener's certificate, such as `CN=broker,O=y`. It is empty if it cannot be parsed.
+    pub fn subject(&self) -> String {
+        subject(&self.leaf).unwrap_or_default()
+    }
+
+    /// Returns whether both servers present the same certificate.
+    pub fn has_certificate_of(&self, other: &TlsServer) -> bool {
+        self.leaf == other.leaf
     }
 
     /// Returns the certificates of the keystore's chain, followed by those of the truststore.

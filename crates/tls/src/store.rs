@@ -50,6 +50,11 @@ pub(crate) fn read_bytes(store: &Store, disk: &dyn Disk) -> Result<Vec<u8>, TlsE
     bytes.map_err(|reason| store_error(store, reason))
 }
 
+/// Returns the raw bytes of a store, or `None` if no store is configured.
+pub(crate) fn read_optional(store: &Option<Store>, disk: &dyn Disk) -> Result<Option<Vec<u8>>, TlsError> {
+    store.as_ref().map(|store| read_bytes(store, disk)).transpose()
+}
+
 /// Extracts the private key and certificate chain from a keystore.
 ///
 /// # Errors

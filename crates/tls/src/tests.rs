@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::sync::watch;
 
 use crate::subject::subject;
-use crate::{ClientTls, Connector, HandshakeError, TlsError, TlsServer, pem};
+use crate::{ClientTls, Connector, HandshakeError, Reload, TlsError, TlsServer, pem};
 
 const ALL_VERSIONS: TlsVersions = TlsVersions { v1_2: true, v1_3: true };
 
@@ -358,14 +358,19 @@ fn server_is_reloaded_only_if_its_stores_change() {
     let authority = TestCa::new("ours");
     let config = listener(authority.issue_keystore("broker"));
     let server = TlsServer::load(&config, &RealDisk).expect("keystore should load");
-    assert!(server.reload_if_changed(&config, &RealDisk).expect("unchanged keystore should load").is_none());
     assert!(
         server
-            .reload_if_changed(&listener(authority.issue_keystore("broker")), &RealDisk)
+            .reload_if_changed(&config, Reload::Everything, &RealDisk)
+            .expect("unchanged keystore should load")
+            .is_none()
+    );
+    assert!(
+        server
+            .reload_if_changed(&listener(authority.issue_keystore("broker")), Reload::Everything, &RealDisk)
             .expect("new keystore should load")
             .is_some()
     );
-    assert!(server.reload_if_changed(&listener(file("nothing")), &RealDisk).is_err());
+    assert!(server.reload_if_changed(&listener(file("nothing")), Reload::Everything, &RealDisk).is_err());
 }
 
 #[test]

@@ -106,6 +106,7 @@ FAULTS = [
     Fault("ChronikMetricsTimeout", 3, {"chronik_metrics_timed_out": step(0, 1)}),
     Fault("ChronikCertificateExpiring", 1, {EXPIRY: step(31 * DAY_S, 29 * DAY_S), LIFETIME: step(YEAR_S, YEAR_S)}),
     Fault("ChronikCertificateExpiring", 1, {EXPIRY: step(3 * DAY_S, DAY_S), LIFETIME: step(10 * DAY_S, 10 * DAY_S)}),
+    Fault("ChronikCertificateRejected", 2, {'chronik_certificate_reload_failed{listener="SSL"}': step(0, 1)}),
     Fault("ChronikCertificateExpired", 1, {EXPIRY: step(HEALTHY_S + 1, HEALTHY_S + 1)}),
     Fault(
         "ChronikTrustedCertificateExpired",

@@ -42,7 +42,7 @@ def utc_datetime(seconds: float) -> datetime.datetime:
 class Certificate:
     """A certificate and its private key. Without an `issuer`, it is a self-signed CA certificate."""
 
-    def __init__(self, name: str, issuer: "Certificate | None" = None, expires_at: int | None = None):
+    def __init__(self, name: str, issuer: "Certificate | None" = None, expires_at: int | None = None, *, host: str = HOST, usage: x509.ObjectIdentifier | None = None):
         self.key: ec.EllipticCurvePrivateKey = ec.generate_private_key(ec.SECP256R1())
         self.name: x509.Name = x509.Name.from_rfc4514_string(f"CN={name}")
         self.serial = x509.random_serial_number()
@@ -52,8 +52,10 @@ class Certificate:
         builder = builder.add_extension(x509.BasicConstraints(ca=not issuer, path_length=None), True)
         builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(public), False)
         builder = builder.add_extension(signer.identifier(), False)
+        if usage:
+            builder = builder.add_extension(x509.ExtendedKeyUsage([usage]), False)
         if issuer:
-            names = [x509.IPAddress(ipaddress.ip_address(HOST)), x509.DNSName("localhost")]
+            names = [x509.IPAddress(ipaddress.ip_address(host)), x509.DNSName("localhost")]
             builder = builder.add_extension(x509.SubjectAlternativeName(names), False)
         else:
             ca_key_usage = x509.KeyUsage(False, False, False, False, False, True, True, False, False)

@@ -77,6 +77,11 @@ fn write_certificates(text: &mut Exposition, broker: &MonitoredBroker) {
     write("chronik_certificate_lifetime_seconds", "Length of the certificate's validity period", |certificate| {
         certificate.lifetime_s
     });
+    let help = "1 if the listener has rejected a changed keystore or truststore and uses the previous one, 0 otherwise";
+    text.family("chronik_certificate_reload_failed", MetricType::Gauge, help);
+    for (listener, has_failed) in broker.tls.reload_failures(&config) {
+        text.sample(&[("listener", &listener)], u8::from(has_failed));
+    }
 }
 
 fn write_disk_health(text: &mut Exposition, broker: &MonitoredBroker) {

@@ -12,13 +12,14 @@ use chronik_env::net::{self, ListenOptions};
 use serde_json::json;
 use tracing::debug;
 
-use super::authentication::{IdentityProviders, NodeAccounts, TlsListeners, tls_handshake};
+use super::authentication::{IdentityProviders, NodeAccounts, tls_handshake};
 use super::connection::Connection;
 use super::connections::{ConnectionAttempt, ConnectionGuard, Connections};
 use super::gate::StartupGate;
 use super::placement::{NodeDetector, Thread};
 use crate::audit::{Actor, Audit};
 use crate::backpressure::{RequestMemory, ResponseMemory};
+use crate::certificates::TlsListeners;
 use crate::error::StartError;
 use crate::log_limit::log_limited;
 use crate::origin::Origin;

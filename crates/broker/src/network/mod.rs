@@ -13,8 +13,7 @@ mod placement;
 mod relay;
 
 pub(crate) use authentication::{
-    AuthRateLimiter, IdentityProviders, ListenerAccounts, NodeAccounts, TlsListeners, spawn_certificate_reloader,
-    tls_handshake,
+    AuthRateLimiter, IdentityProviders, ListenerAccounts, NodeAccounts, spawn_certificate_reloader, tls_handshake,
 };
 pub(crate) use connections::Connections;
 pub(crate) use gate::StartupGate;

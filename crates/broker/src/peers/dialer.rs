@@ -14,7 +14,7 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use chronik_security::Principal;
 use chronik_security::sasl::ClientExchange;
-use chronik_tls::{Connector, TlsError};
+use chronik_tls::{Connector, TlsError, TlsServer};
 
 use super::connection::{Connection, with_timeout};
 use super::resolver::Resolver;
@@ -98,16 +98,10 @@ impl Dialer {
         }
     }
 
-    /// Reloads the keystore and truststore of `listener`. New connections present the new certificate, and connections
-    /// to nodes that are no longer trusted are closed.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the stores cannot be loaded. The previous certificate stays in use.
-    pub(super) fn reload_tls(&self, listener: &NodeListener) -> Result<(), TlsError> {
-        let tls = connector(&self.env, &listener.config)?;
-        if let Some((current, renewed)) = self.tls.as_ref().zip(tls) {
-            current.store(Arc::new(renewed));
+    /// Switches to the stores of `server` if this dialer connects to the listener with that name.
+    pub(super) fn use_stores_of(&self, listener: &str, server: &TlsServer) -> Result<(), TlsError> {
+        if let Some(current) = self.tls.as_ref().filter(|_| self.listener.config.name == listener) {
+            current.store(Arc::new(server.node_connector()?));
         }
         Ok(())
     }
@@ -176,5 +170,5 @@ pub(crate) async fn connect_to_host(env: &Env, address: &HostPort) -> io::Result
 }
 
 fn connector(env: &Env, listener: &Listener) -> Result<Option<Connector>, TlsError> {
-    listener.tls.as_ref().map(|tls| Connector::for_nodes(tls, &*env.disk)).transpose()
+    listener.tls.as_ref().map(|tls| TlsServer::load(tls, &*env.disk)?.node_connector()).transpose()
 }

@@ -32,7 +32,7 @@ use chronik_quorum::log::raft::{self, OutgoingMessage};
 use chronik_quorum::membership::{DiscoveryInfo, QuorumView};
 use chronik_quorum::{ControllerHandle, Forward, Lane, LocalLog, MetadataLog, SubmitError};
 use chronik_security::Principal;
-use chronik_tls::TlsError;
+use chronik_tls::{TlsError, TlsServer};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -159,14 +159,15 @@ impl Peers {
         }))
     }
 
-    /// Reloads the certificates from `config` for use on new connections.
+    /// Uses the stores of `server` for connections to the listener with that name. New connections present its
+    /// certificate, and connections to nodes that it does not trust are closed.
     ///
     /// # Errors
     ///
-    /// Fails if a keystore or truststore cannot be loaded. The previous certificate stays in use.
-    pub(crate) fn renew_certificates(&self, config: &BrokerConfig) -> Result<(), TlsError> {
-        self.controller_dialer.reload_tls(&config.inter_broker.controllers)?;
-        self.broker_dialer.0.reload_tls(&config.inter_broker.brokers)
+    /// Fails if the truststore is malformed. The previous stores stay in use.
+    pub(crate) fn use_stores_of(&self, listener: &str, server: &TlsServer) -> Result<(), TlsError> {
+        self.controller_dialer.use_stores_of(listener, server)?;
+        self.broker_dialer.0.use_stores_of(listener, server)
     }
 
     /// Opens a Kafka protocol connection to a broker's inter-broker listener.

@@ -128,19 +128,20 @@ impl LiveSettings {
     }
 
     /// Checks that the configuration would be valid if the dynamic configs of `broker_id`, or the cluster-wide ones for
-    /// `None`, were replaced by `configs`.
+    /// `None`, were replaced by `configs`. Returns that configuration, unless it is another broker's.
     pub(crate) fn check(
         &self,
         image: &Image,
         broker_id: Option<BrokerId>,
         configs: &Configs,
-    ) -> Result<(), ConfigError> {
-        let validate = |cluster_wide, per_broker| self.resolve(cluster_wide, per_broker).map(drop);
+    ) -> Result<Option<BrokerConfig>, ConfigError> {
+        let validate =
+            |cluster_wide, per_broker| self.resolve(cluster_wide, per_broker).map(|(_, config)| Some(config));
         match broker_id {
             None => validate(configs, image.broker_configs(Some(self.node_id()))),
             Some(id) if id == self.node_id() => validate(image.broker_configs(None), configs),
             // The configs of another broker cannot be validated here, because its static settings are unknown.
-            Some(_) => Ok(()),
+            Some(_) => Ok(None),
         }
     }
 

@@ -18,6 +18,7 @@ use crate::api::Api;
 use crate::audit::Audit;
 use crate::audit_topic::AuditTopicWriter;
 use crate::backpressure::{RequestMemory, ResponseMemory};
+use crate::certificates::TlsListeners;
 use crate::clock::ClusterClock;
 use crate::directory::{Checkpoints, DataDir, ReservingDisk};
 use crate::error::StartError;
@@ -28,7 +29,7 @@ use crate::http::{self, MonitoredBroker};
 use crate::lifecycle::{self, AdvertisedEndpoints, BrokerEpochs, BrokerLifecycle, JoiningNode, Registration};
 use crate::maintenance::{self, MaintenanceContext};
 use crate::metrics::Metrics;
-use crate::network::{self, Connections, IdentityProviders, Network, NodeAccounts, StartupGate, TlsListeners};
+use crate::network::{self, Connections, IdentityProviders, Network, NodeAccounts, StartupGate};
 use crate::partitions::{self, Partitions, ReplicationThrottle, ThrottleSide};
 use crate::peers::Peers;
 use crate::quotas::ClientQuotas;
@@ -78,9 +79,9 @@ pub(super) async fn listen(
     let disk = ReservingDisk::new(env.disk.clone(), config.data_dir.clone(), config.reserved_bytes);
     let clock = Arc::new(ClusterClock::new(env.clock.clone()));
     let env = Env { disk: Arc::new(disk.clone()), clock: clock.clone(), ..env };
-    let tls = Arc::new(TlsListeners::load(&env, config)?);
     let identity_providers = IdentityProviders::start(&env, config, &stop).await?;
     let peers = Peers::new(&env, config)?;
+    let tls = Arc::new(TlsListeners::load(&env, config, peers.clone())?);
     let listeners = network::bind_all(&env, config).await?;
     let http = network::bind_http(&env, config).await?;
     let node_id = (BrokerId(config.node_id), config.is_node_id_set);
@@ -221,6 +222,7 @@ impl Node {
             admin: admin::Services {
                 env: env.clone(),
                 loggers,
+                tls: network.tls.clone(),
                 peers: peers.clone(),
                 settings: settings.clone(),
                 controller: controller.clone(),

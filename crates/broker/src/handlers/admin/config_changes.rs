@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use chronik_config::table::find_key;
 use chronik_config::{
-    DynamicConfigError, ResourceConfigError, Scope, append_to_list, subtract_from_list, validate_client_metrics,
-    validate_dynamic, validate_group_overrides, validate_topic_overrides,
+    BrokerConfig, DynamicConfigError, ResourceConfigError, Scope, append_to_list, subtract_from_list,
+    validate_client_metrics, validate_dynamic, validate_group_overrides, validate_topic_overrides,
 };
+use chronik_env::task::blocking;
 use chronik_metadata::Image;
 use chronik_metadata::request::{ConfigResource, MAX_CHANGES, ResourceChanges, SetConfigs};
 use chronik_protocol::error::ErrorCode;
@@ -59,7 +60,7 @@ pub(super) async fn alter_resources(
             results.push(Some(alter_loggers(cx, &alteration, validate_only)));
             continue;
         }
-        match validate(cx, &image, alteration, replace) {
+        match validate(cx, &image, alteration, replace).await {
             Ok(changes) => {
                 if !validate_only {
                     let (scope, name) = scope_and_name(&changes.resource);
@@ -127,7 +128,7 @@ fn alter_loggers(
     broker_loggers::alter(cx, &alteration.resource_name, operations, validate_only)
 }
 
-fn validate(
+async fn validate(
     cx: &Context<'_>,
     image: &Image,
     alteration: ResourceAlteration,
@@ -175,7 +176,10 @@ fn validate(
                 })?;
                 cx.broker.settings.check_path((key, value)).map_err(|e| invalid_request(e.to_string()))?;
             }
-            cx.broker.settings.check(image, *id, &after).map_err(|e| invalid_request(e.to_string()))?;
+            let config = cx.broker.settings.check(image, *id, &after).map_err(|e| invalid_request(e.to_string()))?;
+            if let Some(config) = config {
+                check_stores(cx, config, &changes).await?;
+            }
         }
         ConfigResource::ClientMetrics(_) => {
             validate_client_metrics(overrides).map_err(|e| resource_config_error(&e))?
@@ -186,6 +190,25 @@ fn validate(
         }
     }
     Ok(ResourceChanges { resource, changes, replace })
+}
+
+/// Checks that each listener whose `ssl.*` settings are among `changes` can use the stores of `config`.
+async fn check_stores(
+    cx: &Context<'_>,
+    config: BrokerConfig,
+    changes: &[(String, Option<String>)],
+) -> Result<(), AlterConfigError> {
+    let keys: Vec<_> = changes.iter().map(|(key, _)| key.clone()).filter(|key| key.contains("ssl.")).collect();
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let is_changed = move |listener: &str| {
+        let prefix = format!("listener.name.{}.", listener.to_lowercase());
+        keys.iter().any(|key| key.strip_prefix(&prefix).unwrap_or(key).starts_with("ssl."))
+    };
+    let tls = cx.broker.tls.clone();
+    let checked = blocking(&*cx.broker.env.tasks, move || tls.check_config(&config, is_changed)).await;
+    checked.ok_or_else(|| (SubmitError::Stopping.code(), SubmitError::Stopping.to_string()))?.map_err(invalid_request)
 }
 
 /// Returns the keys that are being set, with their values. Deletions are skipped because they need no validation.

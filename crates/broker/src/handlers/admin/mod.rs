@@ -29,6 +29,7 @@ use chronik_quorum::ControllerHandle;
 use tokio::sync::Mutex;
 
 use super::RequestContext;
+use crate::certificates::TlsListeners;
 use crate::directory::DataDir;
 use crate::partitions::Partitions;
 use crate::peers::Peers;
@@ -45,6 +46,7 @@ pub(crate) struct Services {
     pub(crate) controller: ControllerHandle,
     pub(crate) reconciler: Arc<Reconciler>,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) tls: Arc<TlsListeners>,
     pub(crate) dir: Arc<DataDir>,
     pub(crate) partitions: Arc<Partitions>,
     /// Serializes the read-modify-write cycle of config changes.

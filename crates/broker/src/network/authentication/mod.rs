@@ -13,4 +13,4 @@ pub(crate) use jwks::IdentityProviders;
 pub(crate) use node_accounts::NodeAccounts;
 pub(crate) use rate_limiter::AuthRateLimiter;
 pub(crate) use sasl::{AUTHENTICATION_TIMEOUT, SaslAuthenticator};
-pub(crate) use tls::{TlsListeners, spawn_certificate_reloader, tls_handshake};
+pub(crate) use tls::{spawn_certificate_reloader, tls_handshake};

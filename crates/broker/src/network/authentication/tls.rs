@@ -5,20 +5,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
-use chronik_config::BrokerConfig;
-use chronik_env::Env;
 use chronik_env::net::Stream;
 use chronik_env::task::blocking;
 use chronik_security::Principal;
-use chronik_tls::{AcceptedClient, CertificateValidity, ClientChain, HandshakeError, TlsServer};
+use chronik_tls::{AcceptedClient, CertificateValidity, ClientChain, HandshakeError};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, error, info, warn};
 
-use crate::error::StartError;
 use crate::network::Network;
 use crate::origin::Origin;
-use crate::peers::Peers;
 
 /// The time limit for a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,68 +25,6 @@ const DAY_S: i64 = 24 * HOUR_S;
 /// last fifth of its lifetime, so that regular automatic renewals cause none. `ChronikCertificateExpiring` in
 /// `deploy/prometheus/alerts.yml` has the same rule.
 const EXPIRY_WARNING_S: i64 = 30 * DAY_S;
-
-/// The TLS server of each listener, by listener index. The entry is `None` if the listener does not use TLS.
-pub(crate) struct TlsListeners(Vec<Option<ArcSwap<TlsServer>>>);
-
-impl TlsListeners {
-    /// Loads the keystore and truststore of every TLS listener.
-    ///
-    /// # Errors
-    ///
-    /// Fails if a keystore or truststore cannot be loaded.
-    pub(crate) fn load(env: &Env, config: &BrokerConfig) -> Result<Self, StartError> {
-        let servers = config.listeners.iter().map(|listener| {
-            let Some(tls) = &listener.tls else { return Ok(None) };
-            let server = TlsServer::load(tls, &*env.disk);
-            let server = server.map_err(|source| StartError::Tls { listener: listener.name.clone(), source })?;
-            Ok(Some(ArcSwap::from_pointee(server)))
-        });
-        Ok(TlsListeners(servers.collect::<Result<_, StartError>>()?))
-    }
-
-    /// Verifies a client's certificate chain again. See [`TlsServer::recheck`].
-    pub(crate) fn recheck(&self, listener: usize, chain: &mut ClientChain, now_ms: i64) -> Result<(), HandshakeError> {
-        self.0.get(listener).and_then(Option::as_ref).map_or(Ok(()), |server| server.load().recheck(chain, now_ms))
-    }
-
-    /// Returns the certificates that are in use, each with the name of its listener.
-    pub(crate) fn certificates<'a>(&self, config: &'a BrokerConfig) -> Vec<(&'a str, CertificateValidity)> {
-        let mut certificates = Vec::new();
-        for (server, listener) in self.0.iter().zip(&config.listeners) {
-            let Some(server) = server else { continue };
-            certificates.extend(server.load().certificates().iter().map(|each| (&*listener.name, each.clone())));
-        }
-        certificates
-    }
-
-    /// Reloads the keystores, truststores and TLS settings that have changed, for use by new connections. Returns a
-    /// message for each failure.
-    fn reload(&self, env: &Env, peers: &Peers, config: &BrokerConfig) -> Vec<String> {
-        let (mut failures, mut changed) = (Vec::new(), Vec::new());
-        for (server, listener) in self.0.iter().zip(&config.listeners) {
-            let (Some(server), Some(tls)) = (server, &listener.tls) else { continue };
-            match server.load().reload_if_changed(tls, &*env.disk) {
-                Ok(None) => {}
-                Ok(Some(reloaded)) => changed.push((server, reloaded, &listener.name)),
-                Err(e) => failures.push(format!("listener {}: {e}", listener.name)),
-            }
-        }
-        // Reload the certificates for outgoing inter-node connections first. If that fails, the listeners keep their
-        // old certificates, so the next check retries both.
-        if !changed.is_empty()
-            && let Err(e) = peers.renew_certificates(config)
-        {
-            failures.push(format!("outgoing inter-node connections: {e}"));
-            return failures;
-        }
-        for (server, reloaded, listener) in changed {
-            server.store(Arc::new(reloaded));
-            info!(listener, "reloaded the TLS keystore and truststore; new connections use the new certificates");
-        }
-        failures
-    }
-}
 
 /// The time at which each certificate that expires soon or has expired is logged again, in seconds since the Unix
 /// epoch.
@@ -157,14 +90,14 @@ impl ExpiryWarnings {
 
 /// Spawns a task that reloads changed certificates and warns about their expiry until the broker stops.
 pub(crate) fn spawn_certificate_reloader(network: &Arc<Network>) {
-    if network.tls.0.iter().all(Option::is_none) {
+    if network.tls.is_empty() {
         return;
     }
     let tasks = network.env.tasks.clone();
     let network = network.clone();
     tasks.spawn_control(Box::pin(async move {
         let mut stop = network.stop.clone();
-        let (mut last_failures, mut warnings) = (Vec::new(), ExpiryWarnings::default());
+        let mut warnings = ExpiryWarnings::default();
         loop {
             warnings.log_due(network.tls.certificates(&network.settings.config()), network.env.clock.wall_ms() / 1_000);
             tokio::select! {
@@ -173,12 +106,7 @@ pub(crate) fn spawn_certificate_reloader(network: &Arc<Network>) {
                 () = sleep(RELOAD_INTERVAL) => {}
             }
             let shared = network.clone();
-            let reload = move || shared.tls.reload(&shared.env, &shared.peers, &shared.settings.config());
-            let failures = blocking(&*network.env.tasks, reload).await.unwrap_or_default();
-            for failure in failures.iter().filter(|failure| !last_failures.contains(*failure)) {
-                warn!("failed to reload TLS certificates; the previous ones remain in use: {failure}");
-            }
-            last_failures = failures;
+            blocking(&*network.env.tasks, move || shared.tls.reload(&shared.settings.config())).await;
         }
     }));
 }
@@ -192,8 +120,8 @@ pub(crate) async fn tls_handshake(
     stream: Box<dyn Stream>,
     origin: &mut Origin,
 ) -> Option<(Box<dyn Stream>, ClientChain)> {
-    let Some(Some(server)) = network.tls.0.get(origin.listener) else { return Some((stream, ClientChain::default())) };
-    let (server, peer) = (server.load_full(), origin.peer);
+    let Some(server) = network.tls.server(origin.listener) else { return Some((stream, ClientChain::default())) };
+    let peer = origin.peer;
     let reject = |reason: &str| {
         network.audit.log_authentication_failure(peer.ip(), None, reason);
         None
