@@ -1,7 +1,7 @@
 // An LD_PRELOAD library that delays fsyncs, and delays or fails DNS lookups. The files that SYNC_DELAY_FILE and
 // LOOKUP_DELAY_FILE name hold the delays in milliseconds. They are read again while a call waits, so lowering a delay
-// releases the call. A negative lookup delay makes lookups fail. While the file that CLOCK_FAILURE_FILE names exists,
-// the thread CLOCK_FAILURE_THREAD cannot read the clock, which makes Rust's standard library panic.
+// releases the call. A negative lookup delay makes lookups fail. If the file CLOCK_FAILURE_FILE is created, the thread
+// CLOCK_FAILURE_THREAD fails to read the clock once, which makes Rust's standard library panic.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <netdb.h>
@@ -51,7 +51,7 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
     static __typeof__(clock_gettime) *real;
     const char *thread = getenv("CLOCK_FAILURE_THREAD");
     char name[16];
-    if (thread && !prctl(PR_GET_NAME, name) && !strcmp(name, thread) && !access(getenv("CLOCK_FAILURE_FILE"), F_OK))
+    if (thread && !prctl(PR_GET_NAME, name) && !strcmp(name, thread) && !unlink(getenv("CLOCK_FAILURE_FILE")))
         return -1;
     if (!real) real = dlsym(RTLD_NEXT, "clock_gettime");
     return real(clock, time);

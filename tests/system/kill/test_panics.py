@@ -32,7 +32,6 @@ def test_panic_stops_the_node_and_loses_nothing(start_cluster, thread):
     assert node.wait_for_exit() == INTERNAL_ERROR
     assert thread in node.log_lines("stopping because of an internal error")[0]
 
-    trigger.unlink()
     node.log.rename(node.log.with_suffix(".panicked"))
     node.start()
     assert node.cli("consume", "orders", "--from", "beginning", "-c", 1, "-f", "%s") == "acknowledged"

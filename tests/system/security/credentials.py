@@ -42,7 +42,15 @@ def utc_datetime(seconds: float) -> datetime.datetime:
 class Certificate:
     """A certificate and its private key. Without an `issuer`, it is a self-signed CA certificate."""
 
-    def __init__(self, name: str, issuer: "Certificate | None" = None, expires_at: int | None = None, *, host: str = HOST, usage: x509.ObjectIdentifier | None = None):
+    def __init__(
+        self,
+        name: str,
+        issuer: "Certificate | None" = None,
+        expires_at: int | None = None,
+        *,
+        host: str = HOST,
+        usage: x509.ObjectIdentifier | None = None,
+    ):
         self.key: ec.EllipticCurvePrivateKey = ec.generate_private_key(ec.SECP256R1())
         self.name: x509.Name = x509.Name.from_rfc4514_string(f"CN={name}")
         self.serial = x509.random_serial_number()
