@@ -12,6 +12,8 @@ use utoipa::ToSchema;
 use crate::error::{Error, Result};
 
 const MAX_PATTERN_BYTES: usize = 1_000;
+/// The limit on the nesting of a pattern. The compiler is recursive, and its default limit can overflow the stack.
+const MAX_PATTERN_DEPTH: u32 = 50;
 /// The limit on the size of a compiled pattern, which also limits the work to build one state of its automaton.
 const MAX_COMPILED_BYTES: usize = 256 << 10;
 /// The limit on the states that a regular expression builds while it searches.
@@ -138,7 +140,7 @@ impl Pattern {
             MatchMode::Regex => (text.to_owned(), MAX_STATE_BYTES),
         };
         let build = || -> std::result::Result<DFA, Box<dyn std::error::Error>> {
-            let dialect = syntax::Config::new().utf8(false);
+            let dialect = syntax::Config::new().utf8(false).nest_limit(MAX_PATTERN_DEPTH);
             let mut parsed = syntax::parse_with(&pattern, &dialect)?;
             // A DFA supports only ASCII word boundaries.
             if parsed.properties().look_set().contains_word_unicode() {
@@ -230,6 +232,13 @@ mod tests {
         for (mode, texts, expected) in cases {
             assert_eq!(matches(mode, texts), expected, "{texts:?}");
         }
+    }
+
+    #[test]
+    fn deeply_nested_pattern_is_rejected_before_it_overflows_the_stack() {
+        let compiles = |depth| Pattern::new("key", &format!("a{}", "*".repeat(depth)), MatchMode::Regex).is_ok();
+        assert!(compiles(MAX_PATTERN_DEPTH as usize));
+        assert!(!compiles(249));
     }
 
     #[test]
