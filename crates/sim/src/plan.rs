@@ -20,6 +20,10 @@ use crate::faults::{Fault, Outage, ScheduledFault};
 use crate::network::Link;
 
 const HOUR_MS: u64 = 3_600_000;
+/// The longest default timeout that faults outlast: `replica.lag.time.max.ms` and `unclean.recovery.timeout.ms`.
+const LONGEST_TIMEOUT_MS: u64 = 30_000;
+/// The settings that a plan with default settings still overrides.
+const FORCED_SETTINGS: &[&str] = &["min.insync.replicas", "unclean.recovery.timeout.ms"];
 
 /// A kind of fault that a seed can enable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -189,6 +193,12 @@ pub enum Finale {
 pub struct Plan {
     /// The seed from which the plan was derived.
     pub seed: u64,
+    /// Whether the brokers run with Chronik's default settings, as in half of the seeds. The other seeds shorten the
+    /// timeouts and intervals, so that more of them expire.
+    pub has_default_settings: bool,
+    /// The factor by which the run, its faults and the pauses of its clients are longer, so that default timeouts
+    /// expire without more requests to simulate.
+    pub time_scale: u64,
     /// The number of nodes, from 1 to 7.
     pub nodes: usize,
     /// The number of nodes that form the cluster. The other nodes join during the faults.
@@ -225,10 +235,12 @@ impl Plan {
     /// Derives the plan of a seed.
     pub fn new(seed: u64) -> Self {
         let rng = &mut Rng(seed);
+        let has_default_settings = seed % 4 >= 2;
+        let time_scale = if has_default_settings { *rng.pick(&[1, 1, 2, 5]) } else { 1 };
         let nodes: usize = *rng.pick(&[1, 1, 2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5, 5, 5, 6, 7]);
         let founders = if nodes > 3 && rng.one_in(2) { 3 } else { nodes };
         let replication_factor = if founders >= 5 && rng.one_in(3) { 5 } else { nodes.min(3) };
-        let min_isr = replication_factor.div_ceil(2);
+        let min_isr = replication_factor.div_ceil(2).min(if has_default_settings { 2 } else { 3 });
         let bad_nodes = subset(rng, nodes, min_isr - 1);
         let mut kinds = choose(rng, &LOCAL_FAULTS, 3);
         kinds.insert(*rng.pick(&LOCAL_FAULTS[..4]));
@@ -260,7 +272,7 @@ impl Plan {
             _ => None,
         };
         let needs_replicas = loses_data || matches!(finale, Some(Finale::NodeStaysDown(_)));
-        let is_async = (loses_data && !upgrades || nodes == 1) && rng.one_in(6);
+        let is_async = !has_default_settings && (loses_data && !upgrades || nodes == 1) && rng.one_in(3);
         let servers: Vec<_> = (0..founders).map(|node| format!("{}:{PORT}", cluster::name(node))).collect();
         let mut number = |values: &[u64]| rng.pick(values).to_string();
         let mut settings = vec![
@@ -305,11 +317,20 @@ impl Plan {
         // identifies an assignment by its epoch.
         let is_checked_often = rng.one_in(2) && !workloads.contains(&Workload::ConsumerGroup);
         settings.extend(is_checked_often.then(|| ("offsets.retention.check.interval.ms", "1000".to_owned())));
+        if has_default_settings {
+            settings.retain(|(name, _)| FORCED_SETTINGS.contains(name));
+            // The simulator would otherwise use small segments.
+            settings.push(("log.segment.bytes", (1 << 30).to_string()));
+            // Config reads are linearizable only with `metadata.read.quorum`.
+            workloads.remove(&Workload::Configs);
+        }
         settings.extend((nodes > 1).then(|| ("controller.quorum.bootstrap.servers", servers.join(","))));
         // During an upgrade, a partition that is reduced to one replica gets no removal bound (decision 0050).
         let min_replicas = if upgrades { nodes.min(2) } else { 1 };
         Plan {
             seed,
+            has_default_settings,
+            time_scale,
             nodes,
             founders,
             replication_factor,
@@ -320,7 +341,7 @@ impl Plan {
             is_async,
             kinds,
             workloads,
-            duration_ms: 5_000 + rng.below(10_000),
+            duration_ms: 5_000 + rng.below(10_000) + 10_000 * (time_scale - 1),
             max_latency_ms: 1 + rng.below(20),
             old_level: 1 + rng.below(u64::from(LATEST_LEVEL - 1)) as u32,
             finale,
@@ -349,7 +370,7 @@ impl Plan {
         let weight = |kind: &FaultKind| if matches!(kind, CorruptFiles | FailingDisk | Upgrade) { 3 } else { 1 };
         let kinds: Vec<_> = self.kinds.iter().flat_map(|kind| vec![*kind; weight(kind)]).collect();
         // Some runs make long progress between faults, and in others many faults overlap.
-        let max_interval_ms = 500 + rng.below(4_000);
+        let max_interval_ms = (500 + rng.below(4_000)) * self.time_scale;
         let mut at_ms = if rng.one_in(8) { 0 } else { 1_500 };
         loop {
             at_ms += rng.below(max_interval_ms);
@@ -362,7 +383,9 @@ impl Plan {
             let (spread_ms, max_ms) = (*rng.pick(&[1, 1, 20, 1_000]), *rng.pick(&[300, 3_000, 3_000, 10_000]));
             for fault in self.faults(kind, rng) {
                 let at_ms = at_ms + rng.below(spread_ms);
-                let until_ms = at_ms + 1 + rng.below(max_ms);
+                let is_long = at_ms + LONGEST_TIMEOUT_MS < self.duration_ms && rng.one_in(3);
+                let min_ms = if is_long { LONGEST_TIMEOUT_MS } else { 1 };
+                let until_ms = self.duration_ms.min(at_ms + min_ms + rng.below(max_ms * self.time_scale));
                 if kind == FlappingLinks {
                     let period_ms = 100 + rng.below(1_500);
                     let flap = |at_ms| ScheduledFault { at_ms, until_ms: at_ms + period_ms / 2, fault: fault.clone() };

@@ -1,13 +1,10 @@
 //! A workload that commits offsets without joining a group.
 
-use std::time::Duration;
-
 use chronik_protocol::StrBytes;
 use chronik_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use chronik_protocol::messages::{GroupId, OffsetCommitRequest, OffsetFetchRequest};
 use chronik_protocol::types::PartitionId;
-use tokio::time::sleep;
 
 use super::{Client, RunContext};
 use crate::checks::metadata::AckedWrite;
@@ -34,7 +31,7 @@ pub async fn commit(run: RunContext) {
                 break;
             }
             offset += 1;
-            sleep(Duration::from_millis(run.below(200))).await;
+            run.pause(200).await;
         }
     }
 }

@@ -2,7 +2,6 @@
 //! keys that were not deleted (invariant D14).
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_protocol::builder::BatchBuilder;
@@ -42,7 +41,7 @@ pub async fn write(run: RunContext) {
             sleep(RETRY_BACKOFF).await;
         }
         apply(&mut table, key, value);
-        sleep(Duration::from_millis(run.below(150))).await;
+        run.pause(150).await;
     }
     run.history.lock().compacted = Some(table);
 }

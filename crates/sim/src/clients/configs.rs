@@ -43,7 +43,7 @@ pub async fn increment(run: RunContext) {
                 }
                 _ => break,
             }
-            sleep(Duration::from_millis(run.below(400))).await;
+            run.pause(400).await;
         }
     }
 }
@@ -57,7 +57,7 @@ pub async fn watch(run: RunContext) {
         if let Some(topic) = newest {
             read(&mut client, &topic).await;
         }
-        sleep(Duration::from_millis(run.below(200))).await;
+        run.pause(200).await;
     }
 }
 
@@ -68,7 +68,7 @@ pub async fn drain_nodes(run: RunContext) {
         let (mut client, name) = (Client::new(&run.only(&host_of(BrokerId(node_id as i32)))), node_id.to_string());
         let error = set(&mut client, (BROKER_RESOURCE, &name), "broker.drain", is_drained.to_string()).await;
         run.trace.note(format_args!("{} set broker.drain={is_drained} for node {node_id}: {error:?}", run.name));
-        sleep(Duration::from_millis(run.below(2_000))).await;
+        run.pause(2_000).await;
         error
     };
     while !run.is_over() {

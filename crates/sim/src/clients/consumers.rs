@@ -2,7 +2,6 @@
 //! partitions of the test topic.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use chronik_protocol::StrBytes;
 use chronik_protocol::error::ErrorCode;
@@ -48,13 +47,13 @@ pub async fn run_member(run: RunContext) {
             && run.below(MEAN_ROUNDS_BEFORE_LEAVE) > 0
         {
             consumer.commit_next().await;
-            sleep(Duration::from_millis(20 + run.below(300))).await;
+            run.pause(340).await;
         }
         run.history.lock().group(GROUP).record_revocation(&consumer.id);
         // The result is ignored, because the session expires if the request is lost.
         let leave = consumer.request().with_member_epoch(LEAVE_EPOCH);
         consumer.client.call(&leave, HEARTBEAT_VERSION).await;
-        sleep(Duration::from_millis(run.below(1_000))).await;
+        run.pause(1_000).await;
     }
 }
 

@@ -1,12 +1,11 @@
 //! A peer that sends inter-node requests with malformed bodies. They must have no effect.
 
 use std::io;
-use std::time::Duration;
 
 use chronik_env::net::Net;
 use chronik_protocol::peer::{PeerRequest, PeerRequestType};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::{REQUEST_TIMEOUT, RunContext};
 use crate::cluster::PORT;
@@ -29,7 +28,7 @@ pub async fn send(run: RunContext) {
         let host = &run.peers[run.below(run.peers.len() as u64) as usize];
         // The node may be down, and it may close the connection instead of responding.
         let _ = timeout(REQUEST_TIMEOUT, exchange(host, request)).await;
-        sleep(Duration::from_millis(run.below(1_500))).await;
+        run.pause(1_500).await;
     }
 }
 

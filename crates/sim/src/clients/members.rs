@@ -26,6 +26,8 @@ const SUBSCRIPTION: &[u8] = b"\0\0\0\0\0\x01\0\x07audited\xff\xff\xff\xff";
 /// The JoinGroup request timeout. It is long because the coordinator responds only after all other members have
 /// rejoined or timed out.
 const JOIN_TIMEOUT: Duration = Duration::from_millis(3 * SESSION_TIMEOUT_MS);
+/// The default of `group.min.session.timeout.ms`.
+const DEFAULT_MIN_SESSION_TIMEOUT_MS: u64 = 6_000;
 /// The average number of commit rounds after which a member voluntarily leaves the group.
 const MEAN_ROUNDS_BEFORE_LEAVE: u64 = 60;
 
@@ -80,7 +82,7 @@ pub async fn watch(run: RunContext) {
         if fetch_offset(&mut client, GROUP, run.below(PARTITIONS as u64) as i32).await.is_none() {
             client.use_coordinator(GROUP).await;
         }
-        sleep(Duration::from_millis(run.below(200))).await;
+        run.pause(200).await;
     }
 }
 
@@ -104,9 +106,11 @@ impl Member {
         let protocol = JoinGroupRequestProtocol::default()
             .with_name(StrBytes::from_static_str("range"))
             .with_metadata(Bytes::from_static(SUBSCRIPTION));
+        let session_timeout_ms =
+            if self.run.plan.has_default_settings { DEFAULT_MIN_SESSION_TIMEOUT_MS } else { SESSION_TIMEOUT_MS };
         let request = JoinGroupRequest::default()
             .with_group_id(group_id())
-            .with_session_timeout_ms(SESSION_TIMEOUT_MS as i32)
+            .with_session_timeout_ms(session_timeout_ms as i32)
             .with_rebalance_timeout_ms(SESSION_TIMEOUT_MS as i32)
             .with_member_id(self.id.clone())
             .with_protocol_type(StrBytes::from_static_str("consumer"))
@@ -168,7 +172,7 @@ impl Member {
             if self.run.random.next_u64().is_multiple_of(MEAN_ROUNDS_BEFORE_LEAVE) {
                 return StopReason::Leave;
             }
-            sleep(Duration::from_millis(20 + self.run.below(200))).await;
+            self.run.pause(240).await;
         }
         StopReason::Leave
     }

@@ -99,6 +99,16 @@ impl RunContext {
         self.random.next_u64() % bound
     }
 
+    /// Returns the factor by which the client's pauses are longer: [`Plan::time_scale`] until the run ends.
+    fn time_scale(&self) -> u32 {
+        if self.is_over() { 1 } else { self.plan.time_scale as u32 }
+    }
+
+    /// Waits between two operations of a workload, for a random time below `max_ms` times the time scale.
+    async fn pause(&self, max_ms: u64) {
+        sleep(Duration::from_millis(self.below(max_ms)) * self.time_scale()).await;
+    }
+
     /// Repeats `check` until it passes. Reports its last error if it does not pass in time.
     async fn eventually(&self, mut check: impl AsyncFnMut() -> Result<(), String>) {
         let deadline_ms = elapsed_ms() + AUDIT_TIMEOUT_MS;
@@ -181,7 +191,7 @@ impl Client {
                 (self.run.broker, self.connection, self.led_partition) = (leader, None, Some(partition));
                 return;
             }
-            sleep(RETRY_BACKOFF).await;
+            sleep(RETRY_BACKOFF * self.run.time_scale()).await;
         }
     }
 
@@ -193,7 +203,7 @@ impl Client {
             if self.find_coordinator(group_id).await {
                 return;
             }
-            sleep(RETRY_BACKOFF).await;
+            sleep(RETRY_BACKOFF * self.run.time_scale()).await;
         }
     }
 
@@ -239,7 +249,7 @@ impl Client {
         self.connection = None;
         self.run.history.lock().failed_calls += 1;
         self.run.trace.note(format_args!("{} request to {} failed: {error}", self.run.name, self.run.broker));
-        sleep(RETRY_BACKOFF).await;
+        sleep(RETRY_BACKOFF * self.run.time_scale()).await;
         None
     }
 

@@ -1,7 +1,5 @@
 //! A workload that checks that the earliest and latest offsets that clients see never decrease (invariant D13).
 
-use std::time::Duration;
-
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use chronik_protocol::messages::{BrokerId, ListOffsetsRequest};
 use tokio::time::sleep;
@@ -30,7 +28,7 @@ pub async fn watch(run: RunContext, partition: i32) {
                 _ => records.check_latest(end, (partition, offset)),
             });
         }
-        sleep(Duration::from_millis(run.below(200))).await;
+        run.pause(200).await;
     }
 }
 

@@ -1,8 +1,6 @@
 //! An admin workload that runs during faults. It reassigns partitions and changes their replication factor (KIP-455),
 //! triggers preferred leader elections, and deletes records.
 
-use std::time::Duration;
-
 use chronik_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use chronik_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use chronik_protocol::messages::{
@@ -32,7 +30,7 @@ pub async fn run_admin(run: RunContext) {
             _ if client.run.topic == run.topic => delete_records(client, *partition).await,
             _ => {}
         }
-        sleep(Duration::from_millis(run.below(1_000))).await;
+        run.pause(1_000).await;
     }
 }
 

@@ -2,7 +2,6 @@
 //! back.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
@@ -97,7 +96,7 @@ pub async fn produce(run: RunContext, parameters: Producer) {
             }
         }
         number += count;
-        sleep(Duration::from_millis(run.below(max_pause_ms))).await;
+        run.pause(max_pause_ms).await;
     }
 }
 
@@ -186,7 +185,7 @@ pub async fn sample_replicas(run: RunContext, partition: i32) {
                 client.run.report(run.history.lock().records.record_read(position, record_id));
             }
         }
-        sleep(Duration::from_millis(run.below(200))).await;
+        run.pause(200).await;
     }
 }
 

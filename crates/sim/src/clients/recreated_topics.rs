@@ -26,7 +26,7 @@ pub async fn recreate_in_loop(run: RunContext) {
     let mut deleted_ids = BTreeSet::new();
     loop {
         let id = create(&mut client, &deleted_ids).await;
-        let until_ms = run.until_ms.min(elapsed_ms() + 500 + run.below(3_000));
+        let until_ms = run.until_ms.min(elapsed_ms() + (500 + run.below(3_000)) * run.plan.time_scale);
         let current = RunContext { topic: NAME, topic_id: Some(id), history: Arc::default(), until_ms, ..run.clone() };
         let producer = FIRST_PRODUCER + deleted_ids.len() as u32;
         tokio::join!(

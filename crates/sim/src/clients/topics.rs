@@ -1,7 +1,5 @@
 //! Workloads and helpers that create topics, wait for them to exist, and check at the end that none was lost.
 
-use std::time::Duration;
-
 use chronik_protocol::StrBytes;
 use chronik_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -34,7 +32,7 @@ pub async fn create_in_loop(run: RunContext) {
             client.run.report(Err(format!("M7: topic {name} is unknown to the broker through which it was created")));
         }
         run.history.lock().topics_created.push(name);
-        sleep(Duration::from_millis(run.below(1_500))).await;
+        run.pause(1_500).await;
         client.use_random_broker();
     }
 }

@@ -52,7 +52,7 @@ async fn write(run: &RunContext) {
     let mut client = Client::new(run);
     loop {
         write_one(&mut client, [1, -1][run.below(2) as usize]).await;
-        sleep(Duration::from_millis(run.below(300))).await;
+        run.pause(300).await;
     }
 }
 
@@ -83,7 +83,7 @@ async fn read_and_elect(run: &RunContext) {
                 client.call(&request.with_topic_partitions(Some(vec![topic])), 1).await;
             }
         }
-        sleep(Duration::from_millis(run.below(600))).await;
+        run.pause(600).await;
     }
 }
 

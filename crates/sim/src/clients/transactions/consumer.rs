@@ -1,7 +1,5 @@
 //! Consumers that read the transfers from leaders and followers with the isolation level `read_committed`.
 
-use std::time::Duration;
-
 use chronik_metadata::image::Producer;
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::error;
@@ -9,7 +7,6 @@ use chronik_protocol::marker::{Marker, MarkerType};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use chronik_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest};
-use tokio::time::sleep;
 
 use super::PARTITIONS;
 use crate::checks::transactions::{Batch, Content, Fetched, Posting};
@@ -39,7 +36,7 @@ pub(super) async fn consume(run: &RunContext, partition: i32) {
             fetch(&mut leader, (partition, offset), max_bytes).await
         };
         position = result.map_or(position, |fetched| position.max(fetched.next_offset()));
-        sleep(Duration::from_millis(run.below(300))).await;
+        run.pause(300).await;
     }
 }
 

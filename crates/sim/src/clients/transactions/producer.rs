@@ -80,7 +80,7 @@ impl TransferProducer {
                 return;
             }
             while !self.run.is_over() && self.transfer().await.is_some() {
-                sleep(Duration::from_millis(self.run.below(400))).await;
+                self.run.pause(400).await;
             }
         }
     }

@@ -14,6 +14,12 @@ fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
     let has = |workload| plan.workloads.contains(&workload);
     let corrupts = plan.kinds.contains(&FaultKind::CorruptFiles);
     match fault {
+        // With default settings, compaction and retention run too rarely.
+        Fault::TombstonesRemovedEarly | Fault::OutdatedStrayReused | Fault::LocalClockTrusted
+            if plan.has_default_settings =>
+        {
+            (false, &[])
+        }
         Fault::ProducersUnknownToNewLeader => (plan.nodes > 1, &["D5"]),
         Fault::AcknowledgedBeforeSynced => (plan.nodes == 1, &["D"]),
         Fault::DeletedTopicLogReused => (has(Workload::RecreatedTopic), &["D"]),
