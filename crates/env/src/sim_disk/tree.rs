@@ -202,11 +202,12 @@ impl Tree {
 
 fn write(contents: &mut Vec<u8>, offset: u64, data: &[u8]) {
     let start = offset as usize;
-    let end = start + data.len();
-    if contents.len() < end {
-        contents.resize(end, 0);
+    if contents.len() < start {
+        contents.resize(start, 0);
     }
-    contents[start..end].copy_from_slice(data);
+    let (overwritten, appended) = data.split_at(data.len().min(contents.len() - start));
+    contents[start..start + overwritten.len()].copy_from_slice(overwritten);
+    contents.extend_from_slice(appended);
 }
 
 fn write_part(contents: &mut Vec<u8>, offset: u64, data: &[u8], keep: Keep) {
