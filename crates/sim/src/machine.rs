@@ -238,6 +238,12 @@ impl Machine {
         RUNNING.set(machine);
     }
 
+    /// Returns the type of the task that is being polled, if it belongs to this machine.
+    pub(crate) fn running_kind(&self) -> Option<TaskKind> {
+        let state = self.0.state.lock();
+        Some(state.tasks.get(&state.running?)?.kind)
+    }
+
     /// Returns whether a task has run since the previous call.
     pub(crate) fn take_has_run(&self) -> bool {
         std::mem::take(&mut self.0.state.lock().has_run)

@@ -8,8 +8,10 @@ use chronik_env::Env;
 use chronik_env::clock::Clock;
 use chronik_env::net::{BoxFuture, ListenOptions, Listener, Net, Stream};
 use chronik_env::random::Random;
+use chronik_env::real::Options;
 use chronik_env::sim_disk::SimDisk;
-use chronik_env::task::{Job, Tasks};
+use chronik_env::task::{Job, Pool, Tasks};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 pub use crate::executor::elapsed_ms;
 use crate::machine::{Machine, TaskKind};
@@ -21,12 +23,20 @@ const EPOCH_MS: i64 = 1_767_225_600_000;
 /// Returns the environment for a broker that runs on `machine` and uses `disk`.
 pub fn env(machine: &Machine, disk: &SimDisk, seed: u64) -> Env {
     let random = Random::from_seed(seed);
+    let pools =
+        Options::for_cores(1).pools().map(|(pool, _, threads)| (pool, Arc::new(Semaphore::new(threads)))).into();
     Env {
         clock: Arc::new(SimClock(machine.clone())),
         random: random.clone(),
         disk: Arc::new(disk.clone()),
         net: Arc::new(SimNet),
-        tasks: Arc::new(SimTasks { machine: machine.clone(), process: machine.process(), disk: disk.clone(), random }),
+        tasks: Arc::new(SimTasks {
+            machine: machine.clone(),
+            process: machine.process(),
+            disk: disk.clone(),
+            random,
+            pools,
+        }),
         log_limiter: Default::default(),
     }
 }
@@ -48,12 +58,16 @@ impl Clock for SimClock {
     }
 }
 
-/// A task executor with one worker. Blocking jobs run on the simulation thread, one at a time, after a random delay.
+/// A task executor with one worker. A blocking job occupies a thread of its pool for a random time, at the end of
+/// which it runs atomically on the simulation thread.
+#[derive(Clone)]
 struct SimTasks {
     machine: Machine,
     process: u64,
     disk: SimDisk,
     random: Random,
+    /// The idle threads of each pool.
+    pools: Arc<[(Pool, Arc<Semaphore>)]>,
 }
 
 impl Tasks for SimTasks {
@@ -70,6 +84,30 @@ impl Tasks for SimTasks {
     }
 
     fn run_blocking(&self, job: Job) {
+        self.run_on(Pool::Blocking, job);
+    }
+
+    fn run_on(&self, pool: Pool, job: Job) {
+        let (_, threads) = self.pools.iter().find(|(found, _)| *found == pool).expect("every pool has threads");
+        if let Ok(thread) = threads.clone().try_acquire_owned() {
+            return self.start_job(thread, job);
+        }
+        let tasks = self.clone();
+        let next_thread = threads.clone().acquire_owned();
+        let queued = async move { tasks.start_job(next_thread.await.expect("a pool is never closed"), job) };
+        self.machine.spawn(self.process, TaskKind::Job, 0, Box::pin(queued));
+    }
+
+    fn after_current_task(&self, work: Job) {
+        match self.machine.running_kind() {
+            Some(TaskKind::Task) => self.spawn_on(0, Box::pin(async move { work() })),
+            _ => work(),
+        }
+    }
+}
+
+impl SimTasks {
+    fn start_job(&self, thread: OwnedSemaphorePermit, job: Job) {
         // The delay models disk latency: up to 4 ms, and 50 ms for one job in 64.
         let latency_ms = match self.random.next_u64() % 64 {
             0 => 50,
@@ -78,6 +116,7 @@ impl Tasks for SimTasks {
         let (timing, machine, disk) = (self.machine.disk_timing(), self.machine.clone(), self.disk.clone());
         let delay_ms = latency_ms + timing.delay_ms + timing.stalled_until_ms.saturating_sub(elapsed_ms());
         let run = async move {
+            let _thread = thread;
             let Some(operations) = machine.disk_timing().interrupt_at_operations else { return job() };
             disk.record();
             job();
@@ -132,4 +171,53 @@ impl Net for SimNet {
 /// Panics if the simulation has no such host.
 pub fn address_of(host: &str, port: u16) -> SocketAddr {
     SocketAddr::new(running().host().0.lookup(host).unwrap_or_else(|| panic!("there is no host {host}")), port)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::executor::Executor;
+    use crate::network::Network;
+
+    fn tasks_with_slow_disk() -> (Executor, Arc<dyn Tasks>) {
+        let executor = Executor::new(0, Arc::new(Network::new(0, 1)));
+        let machine = executor.add_machine("m", 0, 0);
+        machine.set_disk_delay(Duration::from_secs(1));
+        (executor, env(&machine, &SimDisk::new(0), 0).tasks)
+    }
+
+    #[test]
+    fn job_waits_only_for_the_threads_of_its_pool() {
+        let (mut executor, tasks) = tasks_with_slow_disk();
+        let (sender, finished) = mpsc::channel();
+        for pool in [Pool::Blocking, Pool::Metadata].repeat(4) {
+            let sender = sender.clone();
+            tasks.run_on(pool, Box::new(move || sender.send((pool, elapsed_ms() / 1_000)).unwrap()));
+        }
+        executor.run(5_000, &mut || false).unwrap();
+        let finished = Vec::from_iter(finished.try_iter());
+        let seconds = |pool| Vec::from_iter(finished.iter().filter(|job| job.0 == pool).map(|job| job.1));
+        assert_eq!(seconds(Pool::Blocking), [1, 1, 1, 2]);
+        assert_eq!(seconds(Pool::Metadata), [1, 2, 3, 4]);
+    }
+
+    #[test]
+    fn work_is_deferred_in_a_task_but_not_in_a_job() {
+        let (mut executor, tasks) = tasks_with_slow_disk();
+        let (sender, events) = mpsc::channel();
+        let inner = tasks.clone();
+        let in_job = move || {
+            let deferred = sender.clone();
+            inner.after_current_task(Box::new(move || deferred.send("work").unwrap()));
+            sender.send("caller").unwrap();
+        };
+        let in_task = in_job.clone();
+        tasks.spawn_on(0, Box::pin(async move { in_task() }));
+        tasks.run_blocking(Box::new(in_job));
+        executor.run(2_000, &mut || false).unwrap();
+        assert_eq!(Vec::from_iter(events.try_iter()), ["caller", "work", "work", "caller"]);
+    }
 }

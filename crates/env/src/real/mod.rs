@@ -22,8 +22,9 @@ pub use tasks::{RealTasks, StopSignal, stop_process, stop_signal, stop_with_pare
 
 use crate::Env;
 use crate::random::Random;
+use crate::task::Pool;
 
-/// The number of threads in [`crate::task::Pool::Blocking`].
+/// The number of threads in [`Pool::Blocking`].
 pub const BLOCKING_THREADS: usize = 3;
 
 /// The sizes of the thread pools.
@@ -40,16 +41,35 @@ pub struct Options {
 }
 
 impl Default for Options {
+    fn default() -> Self {
+        Options::for_cores(available_parallelism().map_or(1, NonZero::get))
+    }
+}
+
+impl Options {
     /// Returns one worker per CPU core. The other pools mostly wait for the disk, so they have several threads even on
     /// a small machine.
-    fn default() -> Self {
-        let cores = available_parallelism().map_or(1, NonZero::get);
+    pub fn for_cores(cores: usize) -> Self {
         Options {
             workers: cores,
             sync_threads: cores.clamp(4, 16),
             replication_threads: (cores / 2).clamp(4, 16),
             background_threads: (cores / 4).clamp(3, 8),
         }
+    }
+
+    /// Returns each pool with the name and the number of its threads.
+    pub fn pools(&self) -> [(Pool, &'static str, usize); 8] {
+        [
+            (Pool::Blocking, "blocking", BLOCKING_THREADS),
+            (Pool::LogIo, "log-io", self.sync_threads.max(BLOCKING_THREADS)),
+            (Pool::Metadata, "metadata", 1),
+            (Pool::Journal, "journal", 1),
+            (Pool::Sync, "sync", self.sync_threads),
+            (Pool::Replication, "replication", self.replication_threads),
+            (Pool::Background, "background", self.background_threads),
+            (Pool::DiskCheck, "disk-check", 1),
+        ]
     }
 }
 

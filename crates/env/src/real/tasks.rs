@@ -16,7 +16,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
-use super::{BLOCKING_THREADS, Options, usage};
+use super::{Options, usage};
 use crate::net::BoxFuture;
 use crate::task::{Job, Pool, Tasks, Usage};
 
@@ -60,16 +60,7 @@ impl RealTasks {
             .map(|n| start_runtime(format!("bulk-{n}"), &mut running))
             .collect::<io::Result<_>>()?;
         bulk.iter().chain([&handshake]).for_each(|thread| drop(thread.spawn(async { lower_thread_priority() })));
-        let pools = [
-            (Pool::Blocking, "blocking", BLOCKING_THREADS),
-            (Pool::LogIo, "log-io", options.sync_threads.max(BLOCKING_THREADS)),
-            (Pool::Metadata, "metadata", 1),
-            (Pool::Journal, "journal", 1),
-            (Pool::Sync, "sync", options.sync_threads),
-            (Pool::Replication, "replication", options.replication_threads),
-            (Pool::Background, "background", options.background_threads),
-            (Pool::DiskCheck, "disk-check", 1),
-        ];
+        let pools = options.pools();
         let queues = pools.iter().map(|(pool, ..)| (*pool, Arc::default())).collect();
         let bulk_spawned = AtomicUsize::new(0);
         let tasks = RealTasks { workers, control, handshake, bulk, bulk_spawned, queues, running: Mutex::new(running) };
