@@ -119,6 +119,30 @@ fn low_free_space_fails_readiness_probe_with_reason() {
     });
 }
 
+/// The reserve is restored only after the node has registered, so joining must work while it is in use. The disk fills
+/// before the directory of the metadata log exists. Seed 16234 found a node whose registration then never completed.
+#[test]
+fn node_joins_although_its_disk_was_full_before_it_had_a_metadata_log() {
+    run_cluster(async |brokers, [_, node, _]| {
+        let disk = SimDisk::new(1);
+        let new_disk = disk.clone();
+        brokers.with_cluster(move |cluster| cluster.crash(node, CrashMode::Process)).await;
+        brokers.with_cluster(move |cluster| cluster.replace_disk_of_member(node, new_disk)).await;
+        brokers.with_cluster(move |cluster| cluster.start(node)).await;
+        let reserved_bytes = async || {
+            sleep(Duration::from_millis(1)).await;
+            disk.placeholder_bytes(Path::new("/data/.reserve")).unwrap_or(0)
+        };
+        wait_for(&brokers, "the reserve is allocated", async { while reserved_bytes().await == 0 {} }).await;
+        let full_bytes = reserved_bytes().await;
+        let capacity = leave_free(&disk, 0);
+        assert!(!disk.exists(Path::new("/data/__meta-0")).unwrap());
+        wait_for(&brokers, "the reserve is used", async { while reserved_bytes().await == full_bytes {} }).await;
+        disk.set_capacity(capacity);
+        assert_eq!(wait_for(&brokers, "the node has joined", brokers.wait_for_start(node)).await, Ok(()));
+    });
+}
+
 /// InitProducerId and CreateTopics both wait until the broker has written the controller's change to its own metadata
 /// log, which a full disk prevents. The broker must disconnect these clients instead of leaving them to time out.
 #[test]

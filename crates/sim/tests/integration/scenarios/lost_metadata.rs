@@ -164,6 +164,62 @@ fn node_repairs_corrupt_or_deleted_identity_and_metadata_files() {
     }
 }
 
+/// Each pair of files is deleted or emptied. The pair that needs an operator is under "Other availability limitations"
+/// in docs/limitations.md.
+#[test]
+fn node_survives_the_loss_of_two_metadata_files_unless_both_have_its_identity() {
+    const FILES: [&str; 4] = ["__meta-0/quorum-state", "__meta-0/*.log", "meta.properties", "quorum-members"];
+    for is_deleted in [false, true] {
+        run_cluster(async move |brokers, [controller, node, other]| {
+            create_replicated_topic(&brokers, &[controller, node, other]).await;
+            let node_disk = disk(&brokers, node).await;
+            for pair in (0..4).flat_map(|one| (one + 1..4).map(move |other| [FILES[one], FILES[other]])) {
+                until_healthy(&brokers).await;
+                crash(&brokers, node, CrashMode::Process).await;
+                let files = read_files(&node_disk, METADATA_DIR);
+                for path in pair.map(|name| Path::new("/data").join(name.replace("*.log", last_segment(&files)))) {
+                    match is_deleted {
+                        true => node_disk.remove_file(&path).unwrap(),
+                        false => node_disk.corrupt(&path, Vec::clear).unwrap(),
+                    }
+                }
+                launch(&brokers, node).await;
+                let result = brokers.wait_for_start(node).await;
+                assert_eq!(result.is_err(), pair == ["meta.properties", "quorum-members"], "{pair:?}: {result:?}");
+            }
+        });
+    }
+}
+
+/// See "Corruption is not always detected or repaired" in docs/limitations.md.
+#[test]
+fn corrupt_quorum_state_slot_hides_the_loss_of_the_last_flush() {
+    run_cluster(async |brokers, [controller, voter, lagging]| {
+        create_replicated_topic(&brokers, &[controller, voter, lagging]).await;
+        until_healthy(&brokers).await;
+        let voter_disk = disk(&brokers, voter).await;
+        let earlier = read_files(&voter_disk, METADATA_DIR);
+        crash(&brokers, lagging, CrashMode::Process).await;
+        set_retention(&brokers, controller).await;
+        crash(&brokers, voter, CrashMode::KeepNone).await;
+        crash(&brokers, controller, CrashMode::KeepNone).await;
+        change_segment(&voter_disk, &earlier, Vec::truncate);
+        let flip_newer_slot = |bytes: &mut Vec<u8>| {
+            let changed = bytes.iter_mut().zip(&earlier["quorum-state"]).find(|(new, old)| **new != **old);
+            *changed.expect("the flush should have written a slot").0 ^= 1;
+        };
+        voter_disk.corrupt(&Path::new(METADATA_DIR).join("quorum-state"), flip_newer_slot).unwrap();
+
+        for node in [voter, lagging] {
+            brokers.with_cluster(move |cluster| cluster.set_checked(node, false)).await;
+            launch(&brokers, node).await;
+        }
+        assert_eq!(brokers.wait_for_start(voter).await, Ok(()));
+        let mut client = Client::new(brokers.connect(voter).await);
+        assert_eq!(client.config("t", "retention.ms").await, "604800000", "the config should have its default again");
+    });
+}
+
 /// The node's disk has no evidence of a block-level rollback. The controller knows what the node has acknowledged.
 #[test]
 fn node_that_is_rolled_back_under_the_same_controller_rejoins_without_exiting() {

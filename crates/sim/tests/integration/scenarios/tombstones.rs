@@ -1,6 +1,8 @@
 //! Tests that a deleted key does not come back on any replica of a compacted topic, and that its tombstone is removed
 //! once all replicas are in sync.
 
+use std::path::Path;
+
 use chronik_env::sim_disk::CrashMode;
 use chronik_metadata::Image;
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
@@ -9,6 +11,7 @@ use chronik_protocol::messages::alter_partition_reassignments_request::{Reassign
 use chronik_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId, TopicName};
 use chronik_protocol::records::candidates;
 use chronik_protocol::types::DEBUGGING_CONSUMER;
+use chronik_sim::files::read_files;
 use chronik_sim::script::Brokers;
 
 use crate::scenarios::client::{Client, fetch_request, produce_request};
@@ -138,4 +141,31 @@ fn copy_that_was_assigned_away_and_back_while_offline_is_replicated_again() {
 #[test]
 fn copy_that_missed_a_tombstone_on_the_only_replica_is_replicated_again() {
     assign_away_and_back(1, true);
+}
+
+/// See "Corruption is not always detected or repaired" in docs/limitations.md.
+#[test]
+fn emptied_compacted_segment_is_repaired_only_if_the_index_summaries_are_intact() {
+    for (loses_summaries, expected) in [(false, &["kept", "last"][..]), (true, &["last"])] {
+        run_cluster_with(SETTINGS, async move |brokers, nodes| {
+            let mut client = create_compacted_topic(&brokers, &nodes).await;
+            put(&mut client, "gone", None).await;
+            until_keys(&brokers, &nodes, &["kept"]).await;
+            client.alter_config("t", "segment.ms", "600000").await;
+            put(&mut client, "last", Some("v")).await;
+            brokers.stop(nodes[1]).await;
+            crash(&brokers, nodes[1], nodes[0]).await;
+            let disk = brokers.with_cluster(move |cluster| cluster.disk(nodes[1])).await;
+            for (name, bytes) in read_files(&disk, "/data/t-0") {
+                if bytes.windows(4).any(|key| key == b"kept") || loses_summaries && name == "index-summaries" {
+                    disk.corrupt(&Path::new("/data/t-0").join(name), Vec::clear).expect("the file should exist");
+                }
+            }
+            restart(&brokers, nodes[1]).await;
+            let is_in_sync =
+                |image: &Image| image.topic("t").is_some_and(|topic| topic.partitions()[0].isr().len() == 3);
+            until(&brokers, nodes[0], "the replica is in sync", is_in_sync).await;
+            until_keys(&brokers, &nodes[1..2], expected).await;
+        });
+    }
 }

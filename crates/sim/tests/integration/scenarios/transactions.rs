@@ -14,8 +14,9 @@ use chronik_protocol::messages::txn_offset_commit_request::{
 use chronik_protocol::messages::{
     EndTxnRequest, GroupId, OffsetFetchRequest, TopicName, TransactionalId, TxnOffsetCommitRequest,
 };
-use chronik_sim::cluster::name;
-use chronik_sim::script::Brokers;
+use chronik_sim::cluster::{Options, name};
+use chronik_sim::files::{read_files, write_files};
+use chronik_sim::script::{Brokers, simulate};
 use tokio::time::{Duration, sleep};
 
 use crate::scenarios::client::{Client, fetch_request, produce_request};
@@ -142,6 +143,32 @@ fn unavailable_verification_is_reported_as_not_enough_replicas() {
             assert_eq!(producer.send("t", version).await, (ErrorCode::NotEnoughReplicas.code(), -1));
         });
     }
+}
+
+/// See "A node that is restored from a snapshot or backup can cause data loss" in docs/limitations.md.
+#[test]
+fn standalone_node_with_outdated_metadata_aborts_a_transaction() {
+    const METADATA_DIR: &str = "/data/__meta-0";
+    let script = async |brokers: Brokers| {
+        create_replicated_topic(&brokers, &[0]).await;
+        let disk = brokers.with_cluster(|cluster| cluster.disk(0)).await;
+        let outdated = read_files(&disk, METADATA_DIR);
+        let mut producer = Producer::new(&brokers, 0, "first", 60_000).await;
+        assert_eq!(producer.send("t", 12).await, (OK, 1));
+        let newest = read_files(&disk, METADATA_DIR);
+        brokers.with_cluster(|cluster| cluster.set_checked(0, false)).await;
+        for files in [outdated, newest] {
+            brokers.with_cluster(|cluster| cluster.crash(0, CrashMode::Process)).await;
+            write_files(&disk, METADATA_DIR, &files);
+            brokers.with_cluster(|cluster| cluster.start(0)).await;
+            assert_eq!(read_committed(&brokers, 0, "t", 3).await, [0]);
+        }
+        producer.client = Client::new(brokers.connect(0).await);
+        producer.end(true).await;
+        assert_eq!(read_committed(&brokers, 0, "t", 3).await, [0], "the committed record should stay aborted");
+    };
+    let trace = simulate(1, Options::new("outdated metadata"), script).unwrap();
+    assert!(trace.iter().any(|line| line.contains("ERROR aborted an open transaction")));
 }
 
 /// Krabka issue 1947.
