@@ -28,6 +28,20 @@ faults! {
     ProducersUnknownToNewLeader,
     /// The log of a deleted topic is opened as the log of a new topic with the same name.
     DeletedTopicLogReused,
+    /// A controlled shutdown waits for a controller without a timeout.
+    ShutdownWaitsForController,
+    /// A node that is isolated from the cluster exits.
+    IsolatedNodeExits,
+    /// A leader recognizes a retry of only a producer's last batch.
+    OnlyLastBatchRecognized,
+    /// A batch that bypasses the journal, such as a large one, is acknowledged without an fsync.
+    SegmentNotSynced,
+    /// Records that are sent directly from a segment file are read from the start of the file.
+    FileSliceMisplaced,
+    /// A fetch session reads a partition again only if a request lists it.
+    SessionIgnoresChanges,
+    /// A replica considers corrupt records lost without requesting them from the other replicas.
+    RepairSkipsReplicas,
     /// If the ISR is empty, the controller elects the first unfenced ELR member without comparing the replicas' logs.
     ElectionIgnoresLogs,
     /// A replica that knows that it lacks records does not report that, so it stays in the ISR and can lead.

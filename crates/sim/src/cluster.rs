@@ -3,7 +3,7 @@
 //! Each broker has its own machine, disk and resolvable host name, and a link to every other host. Brokers are
 //! standalone unless their settings configure a quorum.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::rc::Rc;
@@ -101,6 +101,8 @@ struct Process {
     starts: u64,
     /// The error that prevented the broker from starting, if any.
     start_error: Option<String>,
+    /// The time at which the broker began a shutdown that was not requested, and the reason.
+    failure: Option<(u64, String)>,
     has_stopped: bool,
     /// The leader of the metadata log and the image that the checker saw last.
     checked: Option<(LeaderInfo, Arc<Image>)>,
@@ -118,7 +120,7 @@ pub struct Cluster {
     old_level: u32,
     /// The nodes that are excluded from the metadata invariant checks, because a fault gave them an outdated, truncated
     /// or missing metadata log.
-    unchecked: BTreeSet<usize>,
+    unchecked: Rc<RefCell<BTreeSet<usize>>>,
     /// The machine of each client, and whether the client has finished.
     clients: Vec<(Machine, Rc<Cell<bool>>)>,
     trace: Trace,
@@ -157,7 +159,7 @@ impl Cluster {
             make_env,
             nodes,
             old_level: options.old_level,
-            unchecked: BTreeSet::new(),
+            unchecked: Rc::default(),
             clients: Vec::new(),
             checker: Arc::default(),
             watchdog: Watchdog::new(options.name, machines, options.step_timeout),
@@ -220,7 +222,8 @@ impl Cluster {
         let result = executor.run(deadline_ms, &mut || {
             watchdog.step();
             for (index, node) in nodes.iter().enumerate() {
-                if node.machine.take_has_run() && !node.machine.is_interrupted() && !unchecked.contains(&index) {
+                if node.machine.take_has_run() && !node.machine.is_interrupted() && !unchecked.borrow().contains(&index)
+                {
                     node.check_metadata(checker).into_iter().for_each(|violation| trace.report_violation(violation));
                 }
             }
@@ -261,6 +264,13 @@ impl Cluster {
             let brokers = nodes.iter().filter_map(|node| node.process.lock().broker.upgrade());
             brokers.map(|broker| broker.controller().clone()).collect()
         }
+    }
+
+    /// Returns a function like [`Cluster::controllers`] that lists nothing while a broker is excluded from the checks.
+    pub(crate) fn checked_controllers(&self) -> impl Fn() -> Vec<ControllerHandle> + use<> {
+        let controllers = self.controllers();
+        let unchecked = self.unchecked.clone();
+        move || if unchecked.borrow().is_empty() { controllers() } else { Vec::new() }
     }
 
     /// Returns a handle to the broker's current disk.
@@ -335,6 +345,11 @@ impl Cluster {
         self.nodes[node].process.lock().has_stopped
     }
 
+    /// Returns the time and the reason if the broker has begun a shutdown that was not requested.
+    pub(crate) fn failure(&self, node: usize) -> Option<(u64, String)> {
+        self.nodes[node].process.lock().failure.clone()
+    }
+
     /// Suspends all of the broker's tasks until [`Cluster::resume`] is called. Its clocks keep running.
     pub fn pause(&mut self, node: usize) {
         self.nodes[node].machine.pause();
@@ -367,9 +382,9 @@ impl Cluster {
     /// makes it run with an outdated, truncated or missing metadata log.
     pub fn set_checked(&mut self, node: usize, is_checked: bool) {
         if is_checked {
-            self.unchecked.remove(&node)
+            self.unchecked.borrow_mut().remove(&node)
         } else {
-            self.unchecked.insert(node)
+            self.unchecked.borrow_mut().insert(node)
         };
     }
 
@@ -429,12 +444,16 @@ async fn run_broker(node: Node, env: Env, settings: Vec<(String, String)>, level
             node.process.lock().on_start(&broker);
             trace.note(format_args!("{name} ready"));
             let mut stop = node.stop.subscribe();
-            tokio::select! {
+            let failure = tokio::select! {
                 biased;
                 // An error means that the sender was dropped because the simulation has ended.
-                _ = stop.wait_for(|stops| *stops) => {}
-                reason = broker.wait_for_fatal_error() => trace.note(format_args!("{name} exits: {reason}")),
-                () = broker.wait_for_disk_failure() => {}
+                _ = stop.wait_for(|stops| *stops) => None,
+                reason = broker.wait_for_fatal_error() => Some(reason),
+                () = broker.wait_for_disk_failure() => Some("the data directory has failed".to_owned()),
+            };
+            if let Some(reason) = failure {
+                trace.note(format_args!("{name} exits: {reason}"));
+                node.process.lock().failure = Some((elapsed_ms(), reason));
             }
             broker.shutdown().await;
             node.process.lock().has_stopped = true;

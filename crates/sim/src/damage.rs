@@ -1,6 +1,6 @@
 //! Damages the disk of a broker that is down: corrupts its files, rolls it back or replaces it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,7 @@ use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::rng::Rng;
 use chronik_protocol::types::Offset;
 
-use crate::clients::{TOPIC, unclean};
+use crate::clients::{TOPIC, compaction, transactions, unclean};
 use crate::cluster::{self, Cluster};
 use crate::files::{Files, read_files, write_files};
 use crate::plan::{FaultKind, Finale, Plan};
@@ -51,17 +51,46 @@ enum Corruption {
     DeleteDirectory,
 }
 
+/// One half of a pair of faults that a node does not survive. Each pair has a scenario, and is listed in
+/// docs/limitations.md.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Loss {
+    Identity,
+    CopyOfIdentity,
+    MetadataTail,
+    QuorumStateSlot,
+    CompactedRecords,
+    IndexSummaries,
+}
+
+impl Loss {
+    /// Returns the loss that corrupting the file at `path` can cause, and the other half of its pair.
+    fn pair(path: &Path, corruption: Corruption) -> Option<(Loss, Loss)> {
+        use Loss::*;
+        let is_flip = matches!(corruption, Corruption::FlipBit | Corruption::FlipBitNearEnd);
+        let is_in = |topic| path.to_string_lossy().contains(topic);
+        let may_be_compacted = [compaction::TOPIC, transactions::TOPIC, unclean::TOPIC].into_iter().any(is_in);
+        match path.file_name()?.to_str()? {
+            "meta.properties" => Some((Identity, CopyOfIdentity)),
+            "quorum-members" => Some((CopyOfIdentity, Identity)),
+            "quorum-state" if is_flip => Some((QuorumStateSlot, MetadataTail)),
+            name if name.ends_with(".log") && path.starts_with(METADATA_DIR) => Some((MetadataTail, QuorumStateSlot)),
+            "index-summaries" if may_be_compacted => Some((IndexSummaries, CompactedRecords)),
+            name if name.ends_with(".log") && may_be_compacted && !is_flip => Some((CompactedRecords, IndexSummaries)),
+            _ => None,
+        }
+    }
+}
+
 pub struct Saboteur {
     bad_nodes: Vec<usize>,
     /// Earlier copies of the bad nodes' disks, or `None` if the plan has no rollbacks.
     snapshots: Option<Vec<(usize, SimDisk)>>,
     next_snapshot_ms: u64,
-    /// The bad nodes that have been ready since their metadata was last damaged. Two such faults on one node can hide
-    /// each other, so only these nodes get another.
+    /// The bad nodes that have been ready since their metadata was last damaged. Only their disks are copied.
     intact: BTreeSet<usize>,
-    /// Whether a node's `index-summaries` of the compacted topic is damaged (`true`) or its segments are (`false`). A
-    /// node never gets both faults, because the first hides the second (decision 0044).
-    damages_summaries: BTreeMap<usize, bool>,
+    /// The losses that each node has had.
+    losses: BTreeSet<(usize, Loss)>,
     /// The metadata log of a standalone broker at the previous [`Saboteur::run_with_replaced_metadata`].
     earlier_metadata: Files,
     rng: Rng,
@@ -76,7 +105,7 @@ impl Saboteur {
             snapshots,
             next_snapshot_ms: 0,
             intact: BTreeSet::new(),
-            damages_summaries: BTreeMap::new(),
+            losses: BTreeSet::new(),
             earlier_metadata: Files::new(),
             rng,
         }
@@ -156,6 +185,7 @@ impl Saboteur {
             (TOPIC, ".log"),
             (TOPIC, ".log"),
             ("compacted", ".log"),
+            ("quorum-", ""),
             ("__meta", ".log"),
         ]);
         let mut files = files_below(&disk, Path::new(DATA_DIR));
@@ -166,19 +196,18 @@ impl Saboteur {
         let path = rng.pick(&files).clone();
         let is_metadata =
             ["__meta", "meta.properties", "quorum-members"].iter().any(|name| path.to_string_lossy().contains(name));
-        if is_metadata && !self.intact.remove(&node) {
-            return;
-        }
-        let is_summaries = path.ends_with("index-summaries");
-        if path.to_string_lossy().contains("compacted")
-            && (is_summaries || path.extension().is_some_and(|extension| extension == "log"))
-            && *self.damages_summaries.entry(node).or_insert(is_summaries) != is_summaries
-        {
-            return;
+        if is_metadata {
+            self.intact.remove(&node);
         }
         let parent = path.parent().unwrap_or(&path);
         let corruption =
             *rng.pick(&[FlipBit, FlipBit, FlipBitNearEnd, Truncate, TruncateAtBatch, Empty, Delete, DeleteDirectory]);
+        if let Some((loss, other)) = Loss::pair(&path, corruption) {
+            if self.losses.contains(&(node, other)) {
+                return;
+            }
+            self.losses.insert((node, loss));
+        }
         let mut position = 0;
         let result = match corruption {
             DeleteDirectory if parent != Path::new(DATA_DIR) => {
@@ -224,6 +253,7 @@ impl Saboteur {
             1 => newest.iter().map(|(name, bytes)| (name.clone(), bytes[..bytes.len() / 2].to_vec())).collect(),
             _ => Files::new(),
         };
+        let original = disk.image(CrashMode::Process, self.rng.next_u64());
         write_files(&disk, METADATA_DIR, &replacement);
         cluster.set_checked(0, false);
         cluster.isolate(0);
@@ -231,9 +261,29 @@ impl Saboteur {
         cluster.run(cluster.now_ms() + REPLACED_METADATA_MS, &mut || false)?;
         cluster.kill(0, CrashMode::Process);
         write_files(&disk, METADATA_DIR, &newest);
+        // A known limitation, which `standalone_node_with_outdated_metadata_aborts_a_transaction` shows.
+        if count_markers(&disk) > count_markers(&original) {
+            cluster.trace().note("FAULT is undone, because the broker ended a transaction with outdated metadata");
+            cluster.replace_disk_of_member(0, original);
+        }
         cluster.set_checked(0, true);
         Ok(())
     }
+}
+
+/// Returns the number of transaction markers on a disk, including those in stray partitions.
+fn count_markers(disk: &SimDisk) -> usize {
+    let mut paths = files_below(disk, Path::new(DATA_DIR));
+    paths.retain(|path| path.to_str().is_some_and(|path| path.contains(transactions::TOPIC) && path.ends_with(".log")));
+    let count = |segment: Vec<u8>| {
+        let headers = batch_positions(&segment).into_iter().filter_map(|at| BatchHeader::parse(&segment[at..]));
+        headers.filter(|header| header.is_control()).count()
+    };
+    paths
+        .iter()
+        .filter_map(|path| read_file(disk, path, u64::MAX).expect("the disk should have no faults"))
+        .map(count)
+        .sum()
 }
 
 /// Flips a bit in the batch at `offset` of the topic with unclean elections, or deletes the segment that contains it.

@@ -10,6 +10,7 @@ use chronik_env::fs::Disk;
 use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule};
 use chronik_protocol::rng::Rng;
 
+use crate::checks::exits::ExitChecker;
 use crate::clients::{PARTITIONS, TOPIC};
 use crate::cluster::{self, Cluster};
 use crate::damage::{DATA_DIR, Damage, Saboteur};
@@ -19,8 +20,6 @@ use crate::plan::Plan;
 
 /// The time for which a broker that has exited stays down, in simulated milliseconds.
 const RESTART_DELAY_MS: u64 = 300;
-/// The time after which a broker that is still shutting down is killed, in simulated milliseconds.
-const SHUTDOWN_TIMEOUT_MS: u64 = 10_000;
 /// The capacity of a disk without a fault, in bytes.
 const CAPACITY: u64 = 1 << 40;
 
@@ -114,6 +113,7 @@ pub struct FaultDriver {
     pending: Vec<ScheduledFault>,
     active: Vec<ScheduledFault>,
     processes: Vec<Process>,
+    exits: Vec<ExitChecker>,
     /// The damage to do to each node's disk before its next start.
     damage: Vec<Vec<Damage>>,
     /// For each node whose version changes at its next start, whether it gets the previous version.
@@ -139,6 +139,7 @@ impl FaultDriver {
             pending: schedule,
             active: Vec::new(),
             processes: vec![Process::Down; nodes],
+            exits: vec![ExitChecker::default(); nodes],
             damage: vec![Vec::new(); nodes],
             reinstalls: vec![None; nodes],
             leaving_node: plan.leaving_node,
@@ -210,6 +211,7 @@ impl FaultDriver {
         }
         for node in 0..self.processes.len() {
             has_changed |= self.supervise(cluster, node);
+            self.exits[node].observe(node, &self.active, now_ms);
         }
         if has_changed {
             self.apply_active(cluster);
@@ -224,6 +226,10 @@ impl FaultDriver {
                 self.damage[node].extend(damage);
                 match (outage, self.processes[node]) {
                     (Outage::Crash(mode), _) => self.crash(cluster, node, mode),
+                    // A real process that is still starting exits immediately too.
+                    (Outage::Shutdown, Process::Running) if cluster.start_result(node).is_none() => {
+                        self.crash(cluster, node, CrashMode::Process)
+                    }
                     (Outage::Shutdown, Process::Running) => {
                         cluster.stop(node);
                         self.processes[node] = Process::Stopping { since_ms: cluster.now_ms() };
@@ -263,7 +269,9 @@ impl FaultDriver {
         if matches!(cluster.start_result(node), Some(Err(error)) if error.ends_with("upgrade this node")) {
             self.reinstalls[node] = Some(false);
         }
-        let is_overdue = matches!(before, Process::Stopping { since_ms } if now_ms > since_ms + SHUTDOWN_TIMEOUT_MS);
+        if let Err(violation) = self.check_exit(cluster, node) {
+            cluster.trace().report_violation(format!("{violation} ({})", cluster::name(node)));
+        }
         if cluster.machine(node).is_interrupted() {
             let interrupts =
                 |active: &mut ScheduledFault| matches!(active.fault, Fault::InterruptJob { node: n, .. } if n == node);
@@ -281,7 +289,7 @@ impl FaultDriver {
             ));
             cluster.replace_disk_of_member(node, replay.image(CrashMode::Process, self.rng.next_u64()));
             self.crash(cluster, node, mode);
-        } else if has_exited || is_overdue {
+        } else if has_exited {
             self.crash(cluster, node, CrashMode::Process);
         }
         if before != self.processes[node] {
@@ -300,9 +308,29 @@ impl FaultDriver {
                 cluster.set_old(node, is_old);
             }
             cluster.boot(node);
+            self.exits[node] = ExitChecker::default();
             self.processes[node] = Process::Running;
         }
         before != self.processes[node]
+    }
+
+    /// Checks that a broker's shutdown is not overdue, and that it has not failed without a cause.
+    fn check_exit(&self, cluster: &Cluster, node: usize) -> Result<(), String> {
+        let checker = &self.exits[node];
+        if let Process::Stopping { since_ms } = self.processes[node] {
+            checker.check_shutdown(since_ms, cluster.now_ms())?;
+        }
+        let (reason, has_started) = match (cluster.failure(node), cluster.start_result(node)) {
+            (Some((since_ms, reason)), _) => {
+                checker.check_shutdown(since_ms, cluster.now_ms())?;
+                (reason, true)
+            }
+            (_, Some(Err(reason))) => (reason, false),
+            _ => return Ok(()),
+        };
+        let is_too_old = cluster.is_old(node) && reason.ends_with("upgrade this node");
+        let is_removed = self.leaving_node == Some(node) && reason.contains("removed");
+        if is_too_old || is_removed { Ok(()) } else { checker.check_exit(&reason, has_started) }
     }
 
     /// Returns whether a member that stays in the cluster runs the previous version. Otherwise the controller may

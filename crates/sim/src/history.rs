@@ -23,6 +23,8 @@ pub struct History {
     pub stops_leaving_node: bool,
     /// For each topic whose `retention.ms` the clients change, a model of the values that a read may return.
     pub configs: BTreeMap<String, Register>,
+    /// For each partition, the first offset that no client may delete. See [`crate::clients::pipelining`].
+    pub deletion_limits: BTreeMap<i32, i64>,
     pub topics_created: Vec<String>,
     pub acked_batches: u64,
     pub failed_calls: u64,

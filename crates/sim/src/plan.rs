@@ -121,6 +121,10 @@ const RARE_CALLS: [(DiskCall, &str); 18] = [
 /// A workload that a seed can enable in addition to the producers and consumers of the test topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Workload {
+    /// A producer of the test topic has five requests in flight, each for several partitions.
+    Pipelining,
+    /// That producer also sends a few batches that are read without a copy, or are too large for the journal.
+    LargeBatches,
     /// Clients create topics.
     Topics,
     /// A client changes a topic config while another reads it.
@@ -153,9 +157,10 @@ pub enum Workload {
     Transactions,
 }
 
-const WORKLOADS: [Workload; 15] = {
+const WORKLOADS: [Workload; 16] = {
     use Workload::*;
     [
+        Pipelining,
         Topics,
         Configs,
         Commits,
@@ -308,10 +313,8 @@ impl Plan {
         // A drain can leave too few voters to tolerate a node that is down or has lost data.
         workloads
             .retain(|workload| *workload != Workload::Drains || nodes > 1 && !needs_replicas && leaving_node.is_none());
-        // A node that runs with an outdated metadata log would accept the stale requests.
-        workloads.retain(|workload| *workload != Workload::StaleRequests || !kinds.contains(&ReplacedMetadata));
-        // Such a node would also abort the transactions that its metadata does not explain.
-        workloads.retain(|workload| *workload != Workload::Transactions || !kinds.contains(&ReplacedMetadata));
+        workloads
+            .extend((workloads.contains(&Workload::Pipelining) && rng.one_in(3)).then_some(Workload::LargeBatches));
         settings.extend(workloads.contains(&Workload::Configs).then(|| ("metadata.read.quorum", "true".to_owned())));
         // This check deletes an empty group without offsets. Its epochs then start again, as in Kafka, but the checker
         // identifies an assignment by its epoch.

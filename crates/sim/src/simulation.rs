@@ -18,7 +18,7 @@ use chronik_protocol::types::BrokerId;
 use crate::clients::records::Producer;
 use crate::clients::{
     PARTITIONS, RunContext, commits, compaction, configs, consumers, decommission, garbage, members, offsets,
-    reassignments, records, recreated_topics, stale_requests, topics, transactions, unclean,
+    pipelining, reassignments, records, recreated_topics, stale_requests, topics, transactions, unclean,
 };
 use crate::cluster::{self, Cluster, Options};
 use crate::damage::{Damage, Saboteur};
@@ -111,6 +111,9 @@ impl Simulation<'_> {
         self.set_faults(Vec::new())?;
         self.cluster.network().retransmit_now();
         self.wait_until("L1: the workloads did not finish", |cluster| cluster.running_clients().next().is_none())?;
+        if unclean::may_be_damaged(plan) {
+            self.run_client("L1: a damaged partition does not serve", "trimmer", unclean::delete_lost_records)?;
+        }
         self.wait_until("L1: the cluster did not converge", has_converged)?;
         if !plan.old_nodes.is_empty() {
             let old: Vec<_> = plan.staying_nodes().filter(|node| self.cluster.is_old(*node)).collect();
@@ -182,7 +185,7 @@ impl Simulation<'_> {
     fn restart(&mut self, nodes: &[usize], fault: fn(usize) -> Fault) -> Result<(), String> {
         self.set_faults(nodes.iter().copied().map(fault).collect())?;
         let have_stopped = |cluster: &Cluster| nodes.iter().all(|node| cluster.start_result(*node).is_none());
-        self.wait_until("L1: a node did not shut down", have_stopped)?;
+        self.wait_until("L5: a node did not shut down", have_stopped)?;
         self.set_faults(Vec::new())
     }
 
@@ -237,8 +240,10 @@ impl Simulation<'_> {
         self.cluster.add_client("admin".to_owned(), topics::create_test_topic(self.run.named("admin")));
         let has_retention = self.plan.workloads.contains(&Workload::Retention);
         let expired_until_ms = if has_retention { self.plan.duration_ms / 2 } else { 0 };
+        if !self.plan.workloads.contains(&Workload::Pipelining) {
+            self.add("producer-1", |run| records::produce(run, Producer::idempotent(1, 0)));
+        }
         for producer in [
-            Producer::idempotent(1, 0),
             Producer { expired_until_ms, ..Producer::idempotent(2, 1) },
             Producer { is_idempotent: false, ..Producer::idempotent(3, 0) },
         ] {
@@ -276,7 +281,8 @@ impl Simulation<'_> {
                 Workload::Drains => self.add("drainer", configs::drain_nodes),
                 Workload::RecreatedTopic => self.add("recreator", recreated_topics::recreate_in_loop),
                 Workload::Compaction => self.add("key-writer", compaction::write),
-                Workload::Retention => {}
+                Workload::Pipelining => self.add("pipeliner", pipelining::produce),
+                Workload::Retention | Workload::LargeBatches => {}
                 Workload::ConsumerGroup => {
                     ["assignee-1", "assignee-2"].into_iter().for_each(|name| self.add(name, consumers::run_member))
                 }
@@ -284,7 +290,7 @@ impl Simulation<'_> {
                 Workload::Transactions => self.add("transfer-client", transactions::run_clients),
                 Workload::Garbage => self.add("bad-peer", garbage::send),
                 Workload::StaleRequests => {
-                    let controllers = self.cluster.controllers();
+                    let controllers = self.cluster.checked_controllers();
                     self.add("stale-sender", |run| stale_requests::send_after_restarts(run, controllers));
                 }
             }

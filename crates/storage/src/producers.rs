@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use chronik_protocol::batch::BatchHeader;
+use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::marker::Marker;
 use chronik_protocol::types::Offset;
 
@@ -216,7 +217,8 @@ impl ProducerStates {
         }
         let is_duplicate =
             |batch: &&SequencedBatch| batch.last_sequence == header.last_sequence() && batch.first_sequence() == found;
-        if let Some(batch) = state.batches.iter().find(is_duplicate) {
+        let recognized = if is_injected(Fault::OnlyLastBatchRecognized) { 1 } else { BATCHES_TO_RETAIN };
+        if let Some(batch) = state.batches.iter().rev().take(recognized).find(is_duplicate) {
             return Ok(SequenceCheck::Duplicate { base_offset: batch.base_offset(), timestamp: batch.timestamp });
         }
         let expected = state.batches.back().map_or(0, |last| last.last_sequence.checked_add(1).unwrap_or(0));

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use chronik_env::block::Block;
 use chronik_env::fs::{File, FileSlice, is_unreadable, read_exact_at};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN, crc_of};
+use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::types::Offset;
 
 use crate::corruption::CorruptRange;
@@ -316,6 +317,7 @@ impl LogReader {
             return None;
         }
         segment.add_hint(batches.expected, offset + batches.len as u64);
+        let offset = if is_injected(Fault::FileSliceMisplaced) { 0 } else { offset };
         Some(BatchSlice { bytes: FileSlice { file, offset, len: batches.len, lease }, next_offset: batches.expected })
     }
 

@@ -12,6 +12,7 @@ use chronik_metadata::Image;
 use chronik_metadata::error::HeartbeatError;
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::{BrokerHeartbeat, HeartbeatResponse};
+use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::types::BrokerId;
 use chronik_quorum::ControllerHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -172,6 +173,7 @@ impl BrokerLifecycle {
             }
             let controller = self.controller.log().leader().controller;
             match self.node.is_isolated(&self.controller.image(), controller, &self.peers).await {
+                Ok(true) if is_injected(Fault::IsolatedNodeExits) => return self.raise_fatal_error("isolated".into()),
                 Ok(is_isolated) => self.report(Event::IsolationChecked { is_isolated }),
                 Err(reason) => return self.raise_fatal_error(reason),
             }
@@ -303,7 +305,9 @@ impl BrokerLifecycle {
         self.report(Event::Enter(Phase::PendingControlledShutdown));
         let started_at = Instant::now();
         let mut last_response_at = started_at;
-        while started_at.elapsed() < CONTROLLED_SHUTDOWN_TIMEOUT && last_response_at.elapsed() < NO_CONTROLLER_TIMEOUT {
+        while started_at.elapsed() < CONTROLLED_SHUTDOWN_TIMEOUT && last_response_at.elapsed() < NO_CONTROLLER_TIMEOUT
+            || is_injected(Fault::ShutdownWaitsForController)
+        {
             match self.send_heartbeat().await {
                 Some(Ok(response)) if response.should_shut_down => return self.transfer_leadership().await,
                 Some(Ok(_)) => last_response_at = Instant::now(),

@@ -11,6 +11,7 @@ use chronik_env::Env;
 use chronik_env::task::{Pool, blocking_on};
 use chronik_metadata::Partition as PartitionMetadata;
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::messages::FetchRequest;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use chronik_protocol::types::{BrokerId, DEBUGGING_CONSUMER, LeaderEpoch, Offset, PartitionKey};
@@ -128,6 +129,7 @@ impl ReplicaRepairer {
     ) {
         let node_id = self.settings.node_id();
         let mut sources: Vec<_> = metadata.replicas().iter().copied().filter(|id| *id != node_id).collect();
+        sources.retain(|_| !is_injected(Fault::RepairSkipsReplicas));
         sources.sort_by_key(|id| (*id != metadata.leader, !metadata.isr().contains(id)));
         let mut failures = Vec::new();
         for source in sources {

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The writes of one producer, which numbers its records and sends each of them once, one at a time.
 #[derive(Default)]
 pub struct UncleanHistory {
+    /// The offset below which the operator has deleted the records.
+    pub log_start: i64,
     sent: u64,
     /// The offset at which each record was acknowledged, by record number.
     acked: BTreeMap<u64, i64>,
@@ -50,7 +52,7 @@ mod tests {
 
     #[test]
     fn records_may_be_lost_but_not_invented_or_reordered() {
-        let history = UncleanHistory { sent: 4, acked: [(0, 0), (1, 2), (3, 1)].into() };
+        let history = UncleanHistory { log_start: 0, sent: 4, acked: [(0, 0), (1, 2), (3, 1)].into() };
         for valid in [&[][..], &[(0, 0), (1, 3), (2, 2)], &[(0, 0), (1, 2), (2, 1)]] {
             assert_eq!(history.check(valid.iter().copied()), Ok(()));
         }

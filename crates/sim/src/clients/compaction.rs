@@ -11,7 +11,7 @@ use super::records::{ProduceResult, decode_batches, init_producer_id, send, send
 use super::{Client, RETRY_BACKOFF, RunContext, topics};
 use crate::sim_env::wall_ms;
 
-pub(super) const TOPIC: &str = "compacted";
+pub(crate) const TOPIC: &str = "compacted";
 /// Settings with which a tombstone can be removed a few seconds after it was written.
 const CONFIGS: [(&str, &str); 4] = [
     ("cleanup.policy", "compact"),

@@ -6,9 +6,11 @@ pub mod compaction;
 pub mod configs;
 pub mod consumers;
 pub mod decommission;
+mod fetch_session;
 pub mod garbage;
 pub mod members;
 pub mod offsets;
+pub mod pipelining;
 pub mod reassignments;
 pub mod records;
 pub mod recreated_topics;
@@ -240,7 +242,16 @@ impl Client {
         request: &R,
         version: i16,
     ) -> Option<R::Response> {
-        let result = timeout(request_timeout, self.try_call(request, version)).await;
+        self.exchange(request_timeout, async |connection| connection.call(request, version).await).await
+    }
+
+    /// Runs `requests` on the connection. Returns `None` after a connection error or timeout.
+    async fn exchange<T>(
+        &mut self,
+        request_timeout: Duration,
+        requests: impl AsyncFnOnce(&mut Connection) -> Result<T, CallError>,
+    ) -> Option<T> {
+        let result = timeout(request_timeout, async { requests(self.connect().await?).await }).await;
         let error = match result {
             Ok(Ok(response)) => return Some(response),
             Ok(Err(e)) => e.to_string(),
@@ -253,14 +264,11 @@ impl Client {
         None
     }
 
-    async fn try_call<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response, CallError> {
+    async fn connect(&mut self) -> Result<&mut Connection, CallError> {
         if self.connection.is_none() {
             let address = address_of(&self.run.broker, PORT);
             self.connection = Some(Connection::connect(&SimNet, address, &self.run.name).await?);
         }
-        match &mut self.connection {
-            Some(connection) => connection.call(request, version).await,
-            None => Err(CallError::NoRequestInFlight),
-        }
+        self.connection.as_mut().ok_or(CallError::Closed)
     }
 }

@@ -70,16 +70,16 @@ async fn reassign(client: &mut Client, partition: i32, target: Option<Target>) -
 /// Deletes the records below a random offset between the known start and end of the log.
 async fn delete_records(client: &mut Client, partition: i32) {
     let before = {
-        let records = &mut client.run.history.lock().records;
-        let (start, end) = (records.log_start(partition).lower_bound(), records.end(partition));
+        let mut history = client.run.history.lock();
+        let limit = history.deletion_limits.get(&partition).copied().unwrap_or(i64::MAX);
+        let records = &mut history.records;
+        let start = records.log_start(partition).lower_bound();
+        let end = records.end(partition).min(limit);
         let before = start + (client.run.random.next_u64() % ((end - start).max(0) as u64 + 1)) as i64;
         records.log_start(partition).begin_write(before);
         before
     };
-    let request_partition = DeleteRecordsPartition::default().with_partition_index(partition).with_offset(before);
-    let topic =
-        DeleteRecordsTopic::default().with_name(client.run.topic_name()).with_partitions(vec![request_partition]);
-    let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(2_000);
+    let request = delete_records_request(&client.run, partition, before);
     client.use_leader(partition).await;
     let Some(response) = client.call(&request, 2).await else { return };
     let result = response.topics.first().and_then(|topic| topic.partitions.first());
@@ -95,6 +95,12 @@ async fn delete_records(client: &mut Client, partition: i32) {
         }
         _ => client.led_partition = None,
     }
+}
+
+pub(super) fn delete_records_request(run: &RunContext, partition: i32, before: i64) -> DeleteRecordsRequest {
+    let request_partition = DeleteRecordsPartition::default().with_partition_index(partition).with_offset(before);
+    let topic = DeleteRecordsTopic::default().with_name(run.topic_name()).with_partitions(vec![request_partition]);
+    DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(2_000)
 }
 
 /// Reassigns each partition once more after all faults have ended, and waits until it has its target replicas, a full

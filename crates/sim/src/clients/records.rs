@@ -10,10 +10,11 @@ use chronik_protocol::compression::Limits;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::fetch_response::PartitionData;
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use chronik_protocol::messages::{FetchRequest, InitProducerIdRequest, ProduceRequest};
+use chronik_protocol::messages::{FetchRequest, FetchResponse, InitProducerIdRequest, ProduceRequest};
 use chronik_protocol::records;
 use tokio::time::sleep;
 
+use super::fetch_session::FetchSession;
 use super::offsets::{self, EARLIEST};
 use super::{Client, PARTITIONS, RETRY_BACKOFF, RunContext, topics};
 use crate::checks::records::{Position, RecordId};
@@ -23,6 +24,8 @@ const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 const REQUEST_TIMED_OUT: i16 = 7;
 const MAX_BATCH_RECORDS: u64 = 5;
+pub(super) const SMALL_FETCH_BYTES: i32 = 4_096;
+pub(super) const LARGE_FETCH_BYTES: i32 = 1 << 20;
 
 /// The parameters of a producer.
 #[derive(Clone, Copy)]
@@ -67,15 +70,7 @@ pub async fn produce(run: RunContext, parameters: Producer) {
             match send(&mut client, partition, acks, &batch).await {
                 ProduceResult::Acked(base) => {
                     max_end = base + count as i64;
-                    let mut history = run.history.lock();
-                    history.acked_batches += 1;
-                    let (topic, broker) = (run.topic, &client.run.broker);
-                    run.trace
-                        .note(format_args!("{broker} acked {producer}:{number}+{count} at {topic}-{partition}@{base}"));
-                    for i in 0..count {
-                        let record_id = RecordId { producer, number: number + i };
-                        run.report(history.records.record_ack(record_id, (partition, base + i as i64)));
-                    }
+                    record_acks(&client.run, RecordId { producer, number }, count, (partition, base));
                     break;
                 }
                 ProduceResult::Rejected(OUT_OF_ORDER_SEQUENCE_NUMBER) => {
@@ -97,6 +92,19 @@ pub async fn produce(run: RunContext, parameters: Producer) {
         }
         number += count;
         run.pause(max_pause_ms).await;
+    }
+}
+
+/// Passes an acknowledged batch of `count` records to the checker.
+pub(super) fn record_acks(run: &RunContext, first: RecordId, count: u64, (partition, base): Position) {
+    let RecordId { producer, number } = first;
+    let RunContext { topic, broker, .. } = run;
+    run.trace.note(format_args!("{broker} acked {producer}:{number}+{count} at {topic}-{partition}@{base}"));
+    let mut history = run.history.lock();
+    history.acked_batches += 1;
+    for i in 0..count {
+        let record_id = RecordId { producer, number: number + i };
+        run.report(history.records.record_ack(record_id, (partition, base + i as i64)));
     }
 }
 
@@ -163,9 +171,10 @@ pub(super) async fn send(client: &mut Client, partition: i32, acks: i16, batch: 
 /// Consumes one partition until the run ends, passing every record to the checker.
 pub async fn consume(run: RunContext, partition: i32) {
     let mut client = Client::new(&run);
+    let mut session = (run.below(2) == 0).then(FetchSession::default);
     let mut offset = 0;
     while !run.is_over() {
-        if let Some(records) = fetch(&mut client, partition, &mut offset, 500).await {
+        if let Some(records) = fetch(&mut client, session.as_mut(), partition, &mut offset, 500).await {
             let mut history = run.history.lock();
             for (position, record_id) in records {
                 run.report(history.records.record_read(position, record_id));
@@ -193,12 +202,16 @@ pub async fn sample_replicas(run: RunContext, partition: i32) {
 /// request fails or returns an error.
 async fn fetch(
     client: &mut Client,
+    session: Option<&mut FetchSession>,
     partition: i32,
     offset: &mut i64,
     max_wait_ms: i32,
 ) -> Option<Vec<(Position, RecordId)>> {
     client.use_leader(partition).await;
-    let data = send_fetch(client, partition, *offset, max_wait_ms).await?;
+    let data = match session {
+        Some(session) => session.fetch(client, partition, *offset, max_wait_ms).await?,
+        None => send_fetch(client, partition, *offset, max_wait_ms).await?,
+    };
     if data.error_code == OFFSET_OUT_OF_RANGE {
         if client.run.history.lock().records.may_be_deleted((partition, *offset)) {
             *offset = offsets::list(client, partition, EARLIEST).await?.max(*offset);
@@ -247,22 +260,33 @@ pub(super) async fn send_fetch(
     offset: i64,
     max_wait_ms: i32,
 ) -> Option<PartitionData> {
-    let request_partition =
-        FetchPartition::default().with_partition(partition).with_fetch_offset(offset).with_partition_max_bytes(4_096);
+    let (request, version) = fetch_request(&client.run, partition, offset, SMALL_FETCH_BYTES);
+    first_partition(client.call(&request.with_max_wait_ms(max_wait_ms), version).await?)
+}
+
+/// Returns a request without a session that does not wait, and its version.
+pub(super) fn fetch_request(run: &RunContext, partition: i32, offset: i64, max_bytes: i32) -> (FetchRequest, i16) {
+    let request_partition = FetchPartition::default()
+        .with_partition(partition)
+        .with_fetch_offset(offset)
+        .with_partition_max_bytes(max_bytes);
     let topic = FetchTopic::default().with_partitions(vec![request_partition]);
-    let (topic, version) = match client.run.topic_id {
+    let (topic, version) = match run.topic_id {
         Some(id) => (topic.with_topic_id(id), 13),
         // A follower serves consumers from version 11 (KIP-392). A client that looks for the leader uses version 10, so
         // that a former leader rejects it.
-        None => (topic.with_topic(client.run.topic_name()), if client.run.peers.is_empty() { 11 } else { 10 }),
+        None => (topic.with_topic(run.topic_name()), if run.peers.is_empty() { 11 } else { 10 }),
     };
-    let request = FetchRequest::default()
-        .with_max_wait_ms(max_wait_ms)
-        .with_min_bytes(1)
-        .with_max_bytes(8_192)
-        .with_session_epoch(-1)
-        .with_topics(vec![topic]);
-    client.call(&request, version).await?.responses.into_iter().next()?.partitions.into_iter().next()
+    let request = FetchRequest::default().with_min_bytes(1).with_max_bytes(2 * max_bytes).with_session_epoch(-1);
+    (request.with_topics(vec![topic]), version)
+}
+
+pub(super) fn first_partition(response: FetchResponse) -> Option<PartitionData> {
+    response.responses.into_iter().next()?.partitions.into_iter().next()
+}
+
+pub(super) fn has_records(data: &PartitionData) -> bool {
+    data.records.as_ref().is_some_and(|records| !records.is_empty())
 }
 
 /// Verifies and decodes record batches. Returns their records and the offset after the last batch, if there is one.
@@ -339,8 +363,10 @@ pub(super) async fn read_all(
 ) -> Result<BTreeMap<Position, RecordId>, String> {
     let (mut all, mut offset, broker) = (BTreeMap::new(), start, client.run.broker.clone());
     loop {
-        let data =
-            send_fetch(client, partition, offset, 0).await.ok_or_else(|| format!("L1: {broker} does not respond"))?;
+        let (request, version) =
+            fetch_request(&client.run, partition, offset, SMALL_FETCH_BYTES << client.run.below(8));
+        let data = client.call(&request, version).await.and_then(first_partition);
+        let data = data.ok_or_else(|| format!("L1: {broker} does not respond"))?;
         let PartitionData { error_code, log_start_offset, high_watermark, .. } = data;
         if error_code != 0 {
             return Err(format!(

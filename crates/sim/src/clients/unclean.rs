@@ -3,26 +3,32 @@
 
 use std::time::Duration;
 
+use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::ElectLeadersRequest;
 use chronik_protocol::messages::elect_leaders_request::TopicPartitions;
+use chronik_protocol::types::DEBUGGING_CONSUMER;
 use tokio::time::{sleep, timeout};
 
-use super::records::{ProduceResult, batch, decode, read_all, send, send_fetch};
-use super::{Client, RETRY_BACKOFF, RunContext, configs, recreated_topics, topics};
-use crate::plan::{FaultKind, Workload};
+use super::reassignments::delete_records_request;
+use super::records::{
+    ProduceResult, batch, decode, fetch_request, first_partition, has_records, read_all, send, send_fetch,
+};
+use super::{Client, RETRY_BACKOFF, RunContext, configs, host_of, offsets, topics};
+use crate::plan::{FaultKind, Plan, Workload};
 use crate::sim_env::{elapsed_ms, wall_ms};
 
 pub(crate) const TOPIC: &str = "unclean";
 const ENABLE: &str = "unclean.leader.election.enable";
 const UNCLEAN_ELECTION: i8 = 1;
 
-/// Returns whether the only copy of a record can become corrupt. The replicas then need not converge.
-fn may_be_unreadable(run: &RunContext) -> bool {
-    [FaultKind::CorruptFiles, FaultKind::CorruptReplicas].iter().any(|kind| run.plan.kinds.contains(kind))
+/// Returns whether the plan has this workload, and a fault that can destroy the only copy of one of its records.
+pub fn may_be_damaged(plan: &Plan) -> bool {
+    plan.workloads.contains(&Workload::UncleanElections)
+        && [FaultKind::CorruptFiles, FaultKind::CorruptReplicas].iter().any(|kind| plan.kinds.contains(kind))
 }
 
 /// Writes and reads records and requests unclean elections until the run ends. Then does what an operator would do:
-/// enables unclean elections, or deletes the topic if it may be unreadable.
+/// enables unclean elections.
 pub async fn run_clients(run: RunContext) {
     let run = RunContext { topic: TOPIC, ..run };
     let mut client = Client::new(&run);
@@ -30,7 +36,7 @@ pub async fn run_clients(run: RunContext) {
         ("min.insync.replicas", "1"),
         (ENABLE, ["true", "false"][run.below(2) as usize]),
         // All keys differ, so compaction removes nothing.
-        ("cleanup.policy", ["delete", "compact"][run.below(2) as usize]),
+        ("cleanup.policy", ["delete", "compact,delete"][run.below(2) as usize]),
         ("segment.ms", "1500"),
     ];
     let replicas = run.plan.replication_factor.min(2 + run.below(2) as usize);
@@ -38,10 +44,6 @@ pub async fn run_clients(run: RunContext) {
     let remaining = Duration::from_millis(run.until_ms.saturating_sub(elapsed_ms()));
     // The clients never finish, so the timeout always expires.
     let _ = timeout(remaining, async { tokio::join!(biased; write(&run), read_and_elect(&run)) }).await;
-    if may_be_unreadable(&run) {
-        let topic_id = run.checker.lock().expect_deletion(TOPIC);
-        return recreated_topics::delete(&mut client, topic_id).await;
-    }
     while configs::set(&mut client, (configs::TOPIC_RESOURCE, TOPIC), ENABLE, "true".to_owned()).await != Some(0) {
         sleep(RETRY_BACKOFF).await;
         client.use_random_broker();
@@ -87,26 +89,98 @@ async fn read_and_elect(run: &RunContext) {
     }
 }
 
+/// Sends records until all in-sync replicas have one, and returns its number.
+async fn write_until_acked(run: &RunContext) -> u64 {
+    let mut client = Client::new(run);
+    loop {
+        match write_one(&mut client, -1).await {
+            Some(number) => return number,
+            None => sleep(RETRY_BACKOFF).await,
+        }
+    }
+}
+
+/// Reads the partition after all faults have ended, and moves its log start offset past each record that no replica
+/// has intact, as the recovery guide instructs. The leader must serve every other record (invariant D17).
+pub async fn delete_lost_records(run: RunContext) {
+    let run = RunContext { topic: TOPIC, ..run };
+    write_until_acked(&run).await;
+    let mut offset = 0;
+    run.eventually(async || {
+        let mut client = Client::new(&run);
+        loop {
+            client.use_leader(0).await;
+            let data = send_fetch(&mut client, 0, offset, 0).await.ok_or("L1: the leader does not respond")?;
+            if data.error_code == 0 {
+                match decode(0, &data.records.unwrap_or_default())?.last() {
+                    Some(((_, last), _)) => offset = last + 1,
+                    None => return Ok(()),
+                }
+                continue;
+            }
+            // The only replica starts its log after the first segments that it has lost.
+            if run.plan.nodes == 1 && offset == 0 && data.error_code == ErrorCode::OffsetOutOfRange.code() {
+                offset = offsets::list(&mut client, 0, offsets::EARLIEST).await.ok_or("L1: ListOffsets fails")?;
+                run.history.lock().unclean.log_start = offset;
+                continue;
+            }
+            let is_deleted = offset < run.history.lock().unclean.log_start;
+            if !is_deleted && is_lost(&run, offset).await != Some(true) {
+                let error = data.error_code;
+                return Err(format!(
+                    "D17: offset {offset} of {TOPIC}-0 is not lost, but its leader returns error {error}"
+                ));
+            }
+            run.trace.note(format_args!("{} deletes the lost offset {offset}", run.name));
+            run.history.lock().unclean.log_start = offset + 1;
+            let request = delete_records_request(&run, 0, offset + 1).with_timeout_ms(100);
+            client.call(&request, 2).await;
+            if offsets::list(&mut client, 0, offsets::EARLIEST).await != Some(offset + 1) {
+                return Err(format!("D17: the lost offset {offset} of {TOPIC}-0 cannot be deleted"));
+            }
+            offset += 1;
+        }
+    })
+    .await;
+}
+
+/// Returns whether `offset` is corrupt on a replica and intact on none, or `None` if a replica does not respond.
+async fn is_lost(run: &RunContext, offset: i64) -> Option<bool> {
+    let image = run.checker.lock().newest_image()?;
+    let topic = image.topic(TOPIC)?;
+    let mut is_corrupt = false;
+    for replica in topic.partitions()[0].replicas() {
+        let run = RunContext { topic_id: Some(topic.id), ..run.only(&host_of(*replica)) };
+        // With the epoch of another broker, the request also reads above the replica's high watermark.
+        let (mut request, _) = fetch_request(&run, 0, offset, 1);
+        request.replica_state.replica_id = DEBUGGING_CONSUMER;
+        request.replica_state.replica_epoch =
+            image.brokers().find(|other| other.id != *replica).map_or(-1, |other| other.epoch);
+        let data = first_partition(Client::new(&run).call(&request, 15).await?)?;
+        if has_records(&data) {
+            return Some(false);
+        }
+        is_corrupt |= data.error_code == ErrorCode::CorruptMessage.code();
+    }
+    Some(is_corrupt)
+}
+
 /// Checks, after all faults have ended, that the partition accepts a record and that all replicas have the same log.
 pub async fn audit(run: &RunContext) {
-    if !run.plan.workloads.contains(&Workload::UncleanElections) || may_be_unreadable(run) {
+    if !run.plan.workloads.contains(&Workload::UncleanElections) {
         return;
     }
     let run = RunContext { topic: TOPIC, ..run.clone() };
-    let mut client = Client::new(&run);
-    let last = loop {
-        match write_one(&mut client, -1).await {
-            Some(number) => break number,
-            None => sleep(RETRY_BACKOFF).await,
-        }
-    };
+    let last = write_until_acked(&run).await;
+    let start = run.history.lock().unclean.log_start;
     // The check is repeated because the high watermarks of the followers lag.
     run.eventually(async || {
         let mut first = None;
         for replica in topics::replicas(&run, 0).await {
-            let log = read_all(&mut Client::new(&run.only(&replica)), 0, 0).await?;
+            let log = read_all(&mut Client::new(&run.only(&replica)), 0, start).await;
+            let log = log.map_err(|error| format!("D17: a replica of {TOPIC}-0 is not readable: {error}"))?;
             run.report(run.history.lock().unclean.check(log.iter().map(|((_, offset), id)| (*offset, id.number))));
-            let has_gap = log.keys().zip(0..).any(|((_, offset), expected)| *offset != expected);
+            let has_gap = log.keys().zip(start..).any(|((_, offset), expected)| *offset != expected);
             if has_gap || log.values().all(|id| id.number != last) || *first.get_or_insert(log.clone()) != log {
                 return Err(format!("D6: {TOPIC}-0 has a gap, lacks record {last} or differs on {replica}: {log:?}"));
             }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use chronik_config::FlushMode;
 use chronik_env::task::Pool;
+use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::types::Offset;
 use chronik_storage::SyncTicket;
 use parking_lot::MutexGuard;
@@ -143,7 +144,11 @@ impl Partition {
         // An fsync that no acknowledgment waits for can cover a whole segment, so its duration says little about the
         // disk.
         let is_timed = state.needs_flush();
-        let run = || if is_timed { self.dir.time_sync(|| ticket.run()) } else { ticket.run() };
+        let run = || match is_timed {
+            true if is_injected(Fault::SegmentNotSynced) => Ok(()),
+            true => self.dir.time_sync(|| ticket.run()),
+            false => ticket.run(),
+        };
         let result = MutexGuard::unlocked(state, run);
         self.metrics.record_sync(started_at.elapsed());
         state.sync = SyncState::Idle;

@@ -13,7 +13,7 @@ use self::producer::TransferProducer;
 use super::{Client, RunContext, topics};
 use crate::plan::Workload;
 
-const TOPIC: &str = "transfers";
+pub(crate) const TOPIC: &str = "transfers";
 const PARTITIONS: i32 = 2;
 /// The transactional IDs of the workload. Each is also the ID of the group for which it commits offsets.
 const IDS: [&str; 3] = ["payer-1", "payer-2", "payer-3"];

@@ -23,6 +23,15 @@ fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
         Fault::ProducersUnknownToNewLeader => (plan.nodes > 1, &["D5"]),
         Fault::AcknowledgedBeforeSynced => (plan.nodes == 1, &["D"]),
         Fault::DeletedTopicLogReused => (has(Workload::RecreatedTopic), &["D"]),
+        Fault::ShutdownWaitsForController => (plan.finale == Some(Finale::MovedCluster), &["L5"]),
+        Fault::IsolatedNodeExits => (plan.nodes > 2 && plan.kinds.contains(&FaultKind::BrokenLinks), &["L6"]),
+        Fault::OnlyLastBatchRecognized => (has(Workload::Pipelining), &["D4"]),
+        Fault::SegmentNotSynced => {
+            (plan.nodes == 1 && has(Workload::LargeBatches) && plan.kinds.contains(&FaultKind::PowerLoss), &["D"])
+        }
+        Fault::FileSliceMisplaced => (plan.nodes == 1 && has(Workload::LargeBatches), &["D11"]),
+        Fault::SessionIgnoresChanges => (plan.nodes == 1, &["D16"]),
+        Fault::RepairSkipsReplicas => (plan.nodes > 1 && plan.kinds.contains(&FaultKind::CorruptReplicas), &["D17"]),
         Fault::ElectionIgnoresLogs | Fault::IncompleteReplicaLeads => (corrupts, &["D"]),
         Fault::ReplicaLossUnnoticed | Fault::LocalLogStartTrusted => (corrupts, &["D"]),
         Fault::LatestOffsetUnconfirmed => (plan.nodes > 1 && has(Workload::ListOffsets), &["D13"]),

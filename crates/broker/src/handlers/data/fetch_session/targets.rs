@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_protocol::Uuid;
+use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::messages::TopicName as WireTopicName;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use chronik_protocol::types::{MAX_TOPIC_NAME, Offset, PartitionId};
@@ -159,7 +160,9 @@ impl Targets {
     /// may include partitions that have since been removed from the session.
     pub(crate) fn collect_changes(&mut self) -> Vec<u64> {
         let changed = self.waiter.take_changed();
-        self.pending.extend(changed.iter().filter(|id| self.by_id.contains_key(id)));
+        if !is_injected(Fault::SessionIgnoresChanges) {
+            self.pending.extend(changed.iter().filter(|id| self.by_id.contains_key(id)));
+        }
         changed
     }
 
