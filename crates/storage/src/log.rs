@@ -218,6 +218,11 @@ impl Log {
         &self.producers
     }
 
+    /// Remembers a rejected batch, so that [`ProducerStates::check`] does not let its producer skip it.
+    pub fn record_rejection(&mut self, header: &BatchHeader, now_ms: i64) {
+        self.producers.record_rejection(header, now_ms);
+    }
+
     /// Returns a reader that can be used concurrently with the writer.
     pub fn reader(&self) -> LogReader {
         LogReader { shared: self.shared.clone() }

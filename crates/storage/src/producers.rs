@@ -15,6 +15,8 @@ use crate::transactions::Transactions;
 /// The number of batches cached per producer for duplicate detection, which matches a producer's maximum number of
 /// in-flight requests.
 pub const BATCHES_TO_RETAIN: usize = 5;
+/// The maximum number of unknown producers for which a partition remembers a rejected batch.
+const MAX_REJECTED_PRODUCERS: usize = 256;
 
 /// The result of checking a produced batch's sequence numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,13 +130,15 @@ pub struct ProducerStates {
     pub(crate) states: BTreeMap<i64, ProducerState>,
     pub(crate) expiration_ms: i64,
     pub(crate) transactions: Option<Box<Transactions>>,
+    /// The lowest rejected sequence number of each unknown producer, by producer ID and epoch. It is not persisted.
+    rejected: BTreeMap<(i64, i16), i32>,
 }
 
 impl ProducerStates {
     /// Creates an empty state in which producers expire after being idle for `expiration_ms` milliseconds. A value of 0
     /// or less disables expiration.
     pub fn new(expiration_ms: i64) -> Self {
-        ProducerStates { states: BTreeMap::new(), expiration_ms, transactions: None }
+        ProducerStates { states: BTreeMap::new(), expiration_ms, transactions: None, rejected: BTreeMap::new() }
     }
 
     /// Returns the number of tracked producers.
@@ -164,15 +168,15 @@ impl ProducerStates {
 
     /// Validates the producer epoch and sequence numbers of a produced batch, and detects duplicates.
     ///
-    /// A batch without a producer ID is always new. An unknown or expired producer may start at any sequence number. A
-    /// new producer epoch must start at sequence 0.
+    /// A batch without a producer ID is always new. An unknown or expired producer may start at any sequence number,
+    /// unless that skips a rejected batch. A new producer epoch must start at sequence 0.
     ///
     /// # Errors
     ///
     /// Returns [`SequenceError`] if the producer epoch is stale, the sequence number is out of order, or the batch is
     /// not transactional although its producer has an open transaction.
     pub fn check(&self, header: &BatchHeader, now_ms: i64) -> Result<SequenceCheck, SequenceError> {
-        let Some(state) = self.active(header, now_ms) else { return Ok(SequenceCheck::New) };
+        let Some(state) = self.active(header, now_ms) else { return self.check_first(header) };
         let first_offset = state.current_txn_first_offset;
         match Self::check_sequence(state, header)? {
             SequenceCheck::New if first_offset >= 0 && !header.is_transactional() => {
@@ -195,6 +199,28 @@ impl ProducerStates {
             return Err(SequenceError::OutOfOrder { producer_id: header.producer_id, expected: 0, found });
         }
         self.check(header, now_ms)
+    }
+
+    /// Remembers a rejected batch that its producer may send again, so that no later batch is appended first.
+    pub(crate) fn record_rejection(&mut self, header: &BatchHeader, now_ms: i64) {
+        if !header.has_producer_id() || self.active(header, now_ms).is_some() {
+            return;
+        }
+        let key = (header.producer_id, header.producer_epoch);
+        if self.rejected.len() == MAX_REJECTED_PRODUCERS && !self.rejected.contains_key(&key) {
+            self.rejected.pop_first();
+        }
+        let lowest = self.rejected.entry(key).or_insert(header.base_sequence);
+        *lowest = header.base_sequence.min(*lowest);
+    }
+
+    /// Checks the batch of an unknown or expired producer.
+    fn check_first(&self, header: &BatchHeader) -> Result<SequenceCheck, SequenceError> {
+        let BatchHeader { producer_id, producer_epoch, base_sequence: found, .. } = *header;
+        match self.rejected.get(&(producer_id, producer_epoch)) {
+            Some(&expected) if expected < found => Err(SequenceError::OutOfOrder { producer_id, expected, found }),
+            _ => Ok(SequenceCheck::New),
+        }
     }
 
     /// Returns the state of a batch's producer, unless it is unknown or has expired.
@@ -257,6 +283,7 @@ impl ProducerStates {
         if !header.has_producer_id() {
             return None;
         }
+        self.rejected.remove(&(header.producer_id, header.producer_epoch));
         let state = self.states.entry(header.producer_id).or_insert_with(|| ProducerState {
             epoch: header.producer_epoch,
             batches: VecDeque::new(),

@@ -44,6 +44,19 @@ fn sequence_and_epoch_are_validated() {
 }
 
 #[test]
+fn unknown_producer_cannot_skip_a_rejected_batch() {
+    let mut log = open_clean(&disk());
+    for sequence in [7, 8] {
+        log.record_rejection(&header_of(&idempotent_batch(0, 1, 0, sequence, 1)), NOW);
+    }
+    assert_eq!(check(&log, 1, 0, 8, 1), out_of_order(7, 8));
+    assert_eq!(check(&log, 1, 1, 8, 1), Ok(SequenceCheck::New), "another epoch");
+    assert_eq!(check(&log, 1, 0, 7, 1), Ok(SequenceCheck::New));
+    append(&mut log, 1, 0, 7, 1);
+    assert_eq!(check(&log, 1, 0, 8, 1), Ok(SequenceCheck::New));
+}
+
+#[test]
 fn last_five_batches_are_cached() {
     let mut log = open_clean(&disk());
     for i in 0..6 {

@@ -162,6 +162,22 @@ impl Partition {
         now_ms: i64,
         checks: ProducerChecks<'_>,
     ) -> Result<Appended, ProduceError> {
+        let header = batch.header;
+        self.try_append(batch, acks, now_ms, checks).inspect_err(|error| {
+            let is_final = matches!(error, ProduceError::Sequence(_) | ProduceError::LargerThanSegment);
+            if header.has_producer_id() && !is_final {
+                self.state.lock().log.record_rejection(&header, now_ms);
+            }
+        })
+    }
+
+    fn try_append(
+        self: &Arc<Self>,
+        batch: ValidatedBatch,
+        acks: Acks,
+        now_ms: i64,
+        checks: ProducerChecks<'_>,
+    ) -> Result<Appended, ProduceError> {
         self.dir.health().check_writable()?;
         let mut state = self.state.lock();
         let leader_epoch = state.writable_epoch(acks)?;
