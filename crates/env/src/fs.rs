@@ -201,6 +201,11 @@ pub trait Disk: Send + Sync + 'static {
     fn is_using_reserve(&self) -> bool {
         false
     }
+    /// Returns an ID that changes whenever the unflushed writes in `dir` may have been discarded, as by a reboot or a
+    /// remount. A process crash does not change it. Returns `None` if the platform has no such ID.
+    fn page_cache_id(&self, _dir: &Path) -> Option<String> {
+        None
+    }
     /// Takes an exclusive lock on `dir` and on the lock file `name` inside it, without blocking. The file is created if
     /// it is missing, for tools that check for it. Returns `None` if another process holds either lock.
     ///

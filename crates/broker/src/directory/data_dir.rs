@@ -21,6 +21,7 @@ use tracing::{error, info, warn};
 
 use crate::directory::disk_health::DiskHealth;
 use crate::directory::members_file;
+use crate::directory::page_cache::PageCacheMarker;
 use crate::directory::unclean::UncleanTracker;
 
 const META_PROPERTIES: &str = "meta.properties";
@@ -156,6 +157,7 @@ pub(crate) struct DataDir {
     /// The broker epoch in the clean shutdown marker, which is -1 if the marker has none, or `None` if the broker's
     /// previous run did not end with a clean shutdown.
     clean_epoch: Option<i64>,
+    page_cache: PageCacheMarker,
     unclean: UncleanTracker,
     journal: Arc<Journal>,
     /// Subscribers are notified when the disk state changes, and when the disk becomes slow or stops being slow.
@@ -218,6 +220,7 @@ impl DataDir {
         let clean_epoch = take_clean_marker(&*env.disk, path).map_err(io)?;
         let unclean = UncleanTracker::open(env.disk.clone(), path.to_owned(), clean_epoch.is_some()).map_err(io)?;
         Ok(DataDir {
+            page_cache: PageCacheMarker::new(env.disk.clone(), path),
             env,
             path: path.to_owned(),
             identity: ArcSwap::from_pointee(identity),
@@ -293,6 +296,10 @@ impl DataDir {
         self.identity.load_full()
     }
 
+    pub(crate) fn page_cache(&self) -> &PageCacheMarker {
+        &self.page_cache
+    }
+
     /// Returns the tracker of the partitions that need recovery after a crash.
     pub(crate) fn unclean(&self) -> &UncleanTracker {
         &self.unclean
@@ -362,6 +369,7 @@ impl DataDir {
             error!(dir = %self.path.display(),
                 "the data directory has failed and rejects all further writes; resolve the cause, then restart the \
                  broker to recover its logs. Cause: {reason}");
+            self.page_cache.revoke();
         }
     }
 

@@ -7,6 +7,7 @@ mod data_dir;
 mod disk_health;
 mod log_dirs;
 mod members_file;
+mod page_cache;
 mod reserve;
 mod strays;
 mod unclean;

@@ -259,6 +259,10 @@ impl Disk for ReservingDisk {
         !self.0.allows(Priority::Records)
     }
 
+    fn page_cache_id(&self, dir: &Path) -> Option<String> {
+        self.0.disk.page_cache_id(dir)
+    }
+
     fn lock(&self, dir: &Path, name: &str) -> io::Result<Option<Box<dyn DirLock>>> {
         self.0.disk.lock(dir, name)
     }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use chronik_config::FlushMode;
 use chronik_metadata::Image;
@@ -18,6 +19,8 @@ pub(super) struct Eligibility {
     /// The partitions that have had this broker in their ELR since before a crash, so that the logs may be shorter than
     /// the controller expects.
     crashed: Mutex<BTreeSet<PartitionKey>>,
+    /// Whether the unflushed writes of the previous process are known to have survived it.
+    has_unflushed_writes: AtomicBool,
     /// For each replica that was reported as incomplete for an election, the leader epoch that follows that election.
     /// If the replica is the leader in that epoch, the controller has found no better one.
     last_resort_epochs: Mutex<BTreeMap<PartitionKey, LeaderEpoch>>,
@@ -40,6 +43,27 @@ impl Partitions {
         self.eligibility.crashed.lock().iter().any(is_in_elr)
     }
 
+    /// Determines whether only the process with `previous_epoch` has crashed, and not its machine or its disk. Blocks
+    /// the calling thread.
+    pub(super) fn check_page_cache(&self, previous_epoch: i64) {
+        let has_survived = self.dir.page_cache().has_writes_of(previous_epoch);
+        self.eligibility.has_unflushed_writes.store(has_survived, Ordering::Relaxed);
+    }
+
+    /// Returns whether the last crash may have lost records that were acknowledged with `flush.mode=async`.
+    pub(super) fn may_lack_unflushed_writes(&self) -> bool {
+        !self.eligibility.has_unflushed_writes.load(Ordering::Relaxed)
+    }
+
+    /// Lets the next process rely on the page cache, unless an election has yet to learn of an earlier loss. Blocks the
+    /// calling thread.
+    pub(crate) fn mark_page_cache(&self) {
+        let has_unreported_loss = self.may_lack_unflushed_writes() && self.has_crashed_logs();
+        if !has_unreported_loss && let Some(node) = self.controller.image().node(self.settings.node_id()) {
+            self.dir.page_cache().write(node.epoch);
+        }
+    }
+
     /// Forgets what a partition's new `metadata` makes obsolete. `None` means that the partition was deleted.
     pub(crate) fn update_eligibility(&self, key: PartitionKey, metadata: Option<&chronik_metadata::Partition>) {
         // A replica returns to the ELR only through the ISR, in which it has all committed records.
@@ -60,8 +84,8 @@ impl Partitions {
         let has_crashed = self.eligibility.crashed.lock().contains(&key);
         let trust = match has_crashed.then(|| self.topic_config(image, topic.name()).flush_mode) {
             None => LogTrust::Trusted,
-            Some(FlushMode::Sync) => LogTrust::Crashed,
-            Some(FlushMode::Async) => LogTrust::CrashedAsync,
+            Some(FlushMode::Async) if self.may_lack_unflushed_writes() => LogTrust::CrashedAsync,
+            Some(_) => LogTrust::Crashed,
         };
         let is_open = self.open.read().is_open(&key);
         let was_written = is_open

@@ -61,7 +61,9 @@ impl Partitions {
     /// recovered when they are next opened. Blocks the calling thread.
     fn finish_recovery(&self, unrecovered: unclean::Partitions) -> io::Result<()> {
         self.checkpoints.write()?;
-        self.dir.unclean().finish_recovery(unrecovered)
+        self.dir.unclean().finish_recovery(unrecovered)?;
+        self.mark_page_cache();
+        Ok(())
     }
 
     /// Returns the partitions that this broker leads and that were not closed cleanly.
@@ -89,6 +91,7 @@ impl Partitions {
     fn may_have_lost_acknowledged(&self, image: &Image, key: PartitionKey) -> bool {
         let is_async = |topic: &Topic| self.topic_config(image, topic.name()).flush_mode == FlushMode::Async;
         self.dir.unclean().start_mode(key) == LastShutdown::Unclean
+            && self.may_lack_unflushed_writes()
             && image.topic_by_id(key.topic_id).is_some_and(is_async)
     }
 
@@ -196,6 +199,11 @@ pub(crate) async fn recover(
         worker.await.ok_or_else(aborted)?;
     }
     let recovered = queue.to_recover.len();
+    // A log that cannot be recovered may have met a write error that the previous process never saw.
+    if queue.failed.lock().is_empty() {
+        let partitions = queue.partitions.clone();
+        blocking(tasks, move || partitions.check_page_cache(previous_epoch)).await.ok_or_else(aborted)?;
+    }
     // The leader epoch changes are sent to the controller before log recovery is marked as finished, so that after a
     // crash in between, the next start sends them again.
     let max_wait = Duration::from_millis(queue.partitions.settings.config().initial_broker_registration_timeout_ms);

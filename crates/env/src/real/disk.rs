@@ -146,6 +146,13 @@ impl Disk for RealDisk {
         file.set_len(bytes)
     }
 
+    #[cfg(target_os = "linux")]
+    fn page_cache_id(&self, dir: &Path) -> Option<String> {
+        let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+        let mount = superblock_id(dir).or_else(|| mount_id(dir))?;
+        Some(format!("{}/{mount}", boot_id.trim()))
+    }
+
     fn lock(&self, dir: &Path, name: &str) -> io::Result<Option<Box<dyn DirLock>>> {
         let opened = StdFile::open(dir)?;
         // The directory is locked as well as the file, because an operator could delete the lock file, and a second
@@ -201,6 +208,26 @@ struct RealLock {
     path: PathBuf,
     identity: (u64, u64),
     _files: [StdFile; 2],
+}
+
+/// Returns the inode number of the sysfs directory that ext4 and XFS create when they mount a device. Unlike a mount
+/// ID, it survives the restart of a container.
+#[cfg(target_os = "linux")]
+fn superblock_id(dir: &Path) -> Option<u64> {
+    use rustix::fs::{major, minor};
+    let device = fs::metadata(dir).ok()?.dev();
+    let link = fs::read_link(format!("/sys/dev/block/{}:{}", major(device), minor(device))).ok()?;
+    let name = link.file_name()?;
+    ["/sys/fs/ext4", "/sys/fs/xfs"].iter().find_map(|root| Some(fs::metadata(Path::new(root).join(name)).ok()?.ino()))
+}
+
+/// Returns the mount ID that the kernel never reuses, or `None` before Linux 6.8.
+#[cfg(target_os = "linux")]
+fn mount_id(dir: &Path) -> Option<u64> {
+    use rustix::fs::{AtFlags, CWD, StatxFlags};
+    const MNT_ID_UNIQUE: u32 = 0x4000;
+    let stat = rustix::fs::statx(CWD, dir, AtFlags::empty(), StatxFlags::from_bits_retain(MNT_ID_UNIQUE)).ok()?;
+    (stat.stx_mask & MNT_ID_UNIQUE != 0).then_some(stat.stx_mnt_id)
 }
 
 /// Returns the device and inode numbers, which uniquely identify a file for as long as it is open.

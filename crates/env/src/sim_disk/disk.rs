@@ -179,6 +179,10 @@ impl Disk for SimDisk {
         Ok(())
     }
 
+    fn page_cache_id(&self, _dir: &Path) -> Option<String> {
+        Some(self.0.lock().state.power_losses.to_string())
+    }
+
     fn lock(&self, dir: &Path, name: &str) -> io::Result<Option<Box<dyn DirLock>>> {
         self.open(&dir.join(name), OpenMode::Create)?;
         let mut inner = self.0.lock();

@@ -21,6 +21,8 @@ pub(super) struct State {
     pub(super) pending: Vec<Op>,
     /// The size in bytes of each placeholder. The file itself is empty, so that it needs no memory.
     pub(super) placeholders: BTreeMap<Inode, u64>,
+    /// The number of power failures that led to this state.
+    pub(super) power_losses: u64,
 }
 
 impl State {
@@ -148,6 +150,12 @@ impl State {
             tree.apply_part(op, *keep);
         }
         tree.prune();
-        State { placeholders: self.placeholders_in(&tree), visible: tree.clone(), durable: tree, pending: Vec::new() }
+        State {
+            placeholders: self.placeholders_in(&tree),
+            visible: tree.clone(),
+            durable: tree,
+            pending: Vec::new(),
+            power_losses: self.power_losses + 1,
+        }
     }
 }

@@ -49,7 +49,7 @@ pub enum LogTrust {
     /// The broker has crashed since then, or its disk was restored from a copy. After a crash, records are missing only
     /// if recovery mistook corruption for a torn tail.
     Crashed,
-    /// Like `Crashed`, but the topic has `flush.mode=async`, so a power loss alone can have removed records.
+    /// Like `Crashed`, but the topic has `flush.mode=async`, and unflushed writes may have been lost.
     CrashedAsync,
     /// The log is known to lack records.
     Incomplete,
