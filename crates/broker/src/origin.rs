@@ -6,9 +6,10 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use chronik_metadata::arrival::Arrival;
 use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::types::PartitionKey;
+use chronik_protocol::types::{Offset, PartitionKey};
 use chronik_security::Principal;
 use parking_lot::Mutex;
 
@@ -34,6 +35,10 @@ pub(crate) struct Origin {
     pub(crate) is_controller_listener: bool,
     /// Connection ID, unique within this broker process.
     pub(crate) connection_id: u64,
+    /// This node's roles before the request reached its socket.
+    pub(crate) arrival: Arrival,
+    /// The metadata offset at which the connection's previous request started, or at which it was accepted.
+    pub(crate) sent_after: Offset,
     /// Whether the handler of this connection's most recently started request is suspended and has not applied its
     /// changes yet. The next pipelined request must not start while this is set.
     pub(crate) has_pending_effects: Arc<AtomicBool>,
@@ -63,6 +68,8 @@ impl Origin {
             listener,
             is_controller_listener: false,
             connection_id,
+            arrival: Arrival::BEFORE_START,
+            sent_after: Offset::UNKNOWN,
             has_pending_effects: Arc::default(),
             sequence_gaps: Arc::default(),
             audited_restore: Arc::default(),

@@ -11,7 +11,7 @@ use chronik_coordinator::transaction::can_extend;
 use chronik_env::task::Tasks;
 use chronik_metadata::Image;
 use chronik_metadata::error::TransactionError;
-use chronik_metadata::request::{TransactionOperation, TransactionResult, Transactions};
+use chronik_metadata::request::{Receipt, TransactionOperation, TransactionResult, Transactions};
 use chronik_quorum::{ControllerHandle, SubmitError};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -26,6 +26,7 @@ const MAX_QUEUED_OPERATIONS: usize = 16_384;
 /// The estimated size in bytes up to which operations share a request. A larger operation is sent by itself.
 const MAX_REQUEST_BYTES: usize = 128 << 10;
 
+type Submitted = (TransactionOperation, Option<Receipt>);
 type Reply = oneshot::Sender<Result<TransactionResult, SubmitError>>;
 
 /// The client through which handlers and partition leaders reach the transaction coordinator.
@@ -37,7 +38,7 @@ pub(crate) struct TransactionClient {
 
 #[derive(Default)]
 struct Queue {
-    operations: VecDeque<(TransactionOperation, Reply)>,
+    operations: VecDeque<(Submitted, Reply)>,
     /// The number of tasks that send the queued operations. Each has at most one request in flight.
     senders: usize,
 }
@@ -53,13 +54,17 @@ impl TransactionClient {
     /// # Errors
     ///
     /// Returns [`SubmitError`] if the operation was not committed or its outcome is unknown.
-    pub(crate) async fn submit(&self, operation: TransactionOperation) -> Result<TransactionResult, SubmitError> {
+    pub(crate) async fn submit(
+        &self,
+        operation: TransactionOperation,
+        receipt: Option<Receipt>,
+    ) -> Result<TransactionResult, SubmitError> {
         let (deadline, mut images) = (Instant::now() + OPERATION_TIMEOUT, self.controller.subscribe());
         loop {
             if !images.borrow_and_update().supports_transactions() {
                 return Ok(Err(TransactionError::Unsupported));
             }
-            let response = timeout_at(deadline, self.enqueue(operation.clone())).await;
+            let response = timeout_at(deadline, self.enqueue((operation.clone(), receipt))).await;
             let result = response.ok().and_then(Result::ok).unwrap_or(Err(SubmitError::OutcomeUnknown));
             let can_retry = async {
                 match &result {
@@ -70,7 +75,7 @@ impl TransactionClient {
                             _ => &[],
                         };
                         let state_allows = |image: &Arc<Image>| {
-                            let state = transactional_id(&operation).and_then(|id| image.transactional_id(id));
+                            let state = operation.transactional_id().and_then(|id| image.transactional_id(id));
                             state.is_none_or(|state| can_extend(state, partitions))
                         };
                         // An unchanged image may be older than the one that the controller used.
@@ -98,7 +103,7 @@ impl TransactionClient {
         is_standalone || self.controller.catch_up().await.is_ok()
     }
 
-    fn enqueue(&self, operation: TransactionOperation) -> oneshot::Receiver<Result<TransactionResult, SubmitError>> {
+    fn enqueue(&self, operation: Submitted) -> oneshot::Receiver<Result<TransactionResult, SubmitError>> {
         let (reply, response) = oneshot::channel();
         let mut queue = self.queue.lock();
         if queue.operations.len() >= MAX_QUEUED_OPERATIONS {
@@ -118,14 +123,14 @@ impl TransactionClient {
 
 impl Queue {
     /// Takes the operations for one request. If there are none, returns `None`, and the sending task must exit.
-    fn next_request(&mut self) -> Option<(Vec<TransactionOperation>, Vec<Reply>)> {
+    fn next_request(&mut self) -> Option<(Vec<Submitted>, Vec<Reply>)> {
         let (mut operations, mut replies, mut bytes) = (Vec::new(), Vec::new(), 0);
         while let Some((operation, reply)) = self.operations.pop_front() {
             // The client may have retried an abandoned operation and continued, so it must not run late.
             if reply.is_closed() {
                 continue;
             }
-            bytes += estimated_bytes(&operation);
+            bytes += estimated_bytes(&operation.0);
             if bytes > MAX_REQUEST_BYTES && !operations.is_empty() {
                 self.operations.push_front((operation, reply));
                 break;
@@ -155,18 +160,6 @@ async fn send_queued(controller: ControllerHandle, queue: Arc<Mutex<Queue>>) {
     }
 }
 
-fn transactional_id(operation: &TransactionOperation) -> Option<&str> {
-    match operation {
-        TransactionOperation::Init(request) => Some(request.transactional_id.as_str()),
-        TransactionOperation::StageOffsets(request) => Some(request.transactional_id.as_str()),
-        TransactionOperation::AddPartitions { transactional_id, .. }
-        | TransactionOperation::AddGroup { transactional_id, .. }
-        | TransactionOperation::End { transactional_id, .. }
-        | TransactionOperation::Abort { transactional_id, .. } => Some(transactional_id.as_str()),
-        TransactionOperation::ReportMarkers(_) => None,
-    }
-}
-
 fn estimated_bytes(operation: &TransactionOperation) -> usize {
     const OPERATION_BYTES: usize = 256;
     const PARTITION_BYTES: usize = 64;
@@ -180,7 +173,7 @@ fn estimated_bytes(operation: &TransactionOperation) -> usize {
         TransactionOperation::ReportMarkers(markers) => markers.len() * PARTITION_BYTES,
         TransactionOperation::Init(_) | TransactionOperation::End { .. } | TransactionOperation::Abort { .. } => 0,
     };
-    OPERATION_BYTES + transactional_id(operation).map_or(0, str::len) + contents
+    OPERATION_BYTES + operation.transactional_id().map_or(0, str::len) + contents
 }
 
 #[cfg(test)]
@@ -194,12 +187,14 @@ mod tests {
         for length in [1, 2, 3, MAX_REQUEST_BYTES, 4] {
             let (reply, response) = oneshot::channel();
             let abort = TransactionOperation::Abort { transactional_id: "x".repeat(length), producer: None };
-            queue.operations.push_back((abort, reply));
+            queue.operations.push_back(((abort, None), reply));
             responses.push(response);
         }
         drop(responses.remove(1));
         let requests: Vec<Vec<usize>> = std::iter::from_fn(|| queue.next_request())
-            .map(|(operations, _)| operations.iter().filter_map(transactional_id).map(str::len).collect())
+            .map(|(operations, _)| {
+                operations.iter().filter_map(|(abort, _)| abort.transactional_id()).map(str::len).collect()
+            })
             .collect();
         assert_eq!(requests, [vec![1, 3], vec![MAX_REQUEST_BYTES], vec![4]]);
         assert_eq!(queue.senders, 0);

@@ -31,6 +31,7 @@
 //! assert_eq!(image.hash(), controller.pending_image().hash());
 //! ```
 
+pub mod arrival;
 pub mod availability;
 pub mod balance;
 pub mod cluster_time;

@@ -277,6 +277,9 @@ pub struct RegisterBroker {
     #[prost(bool, tag = "9")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_controller_only: bool,
+    /// The metadata log offset at which the broker was last fenced, or 0 if it never was.
+    #[prost(int64, tag = "10")]
+    pub fenced_offset: i64,
 }
 
 /// A record that permanently removes a broker's registration and its dynamic configs.

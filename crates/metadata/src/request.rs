@@ -26,7 +26,7 @@ pub use self::security::{
 };
 pub use self::size::MAX_CHANGES;
 pub use self::transactions::{
-    InitProducer, ReplicatedMarker, StageOffsets, TransactionOperation, TransactionResult, TransactionVersion,
+    InitProducer, Receipt, ReplicatedMarker, StageOffsets, TransactionOperation, TransactionResult, TransactionVersion,
     Transactions,
 };
 use crate::error::{

@@ -69,6 +69,8 @@ faults! {
     FeatureLevelRaisedEarly,
     /// A delayed EndTxn of transaction version 2 ends the producer's next transaction.
     LateEndTxnAccepted,
+    /// The controller runs the transaction requests that a paused coordinator forwards when it resumes.
+    StaleCoordinatorAccepted,
     /// A leader writes an unreported marker again, which can end the producer's next transaction.
     StaleMarkerAccepted,
     /// The last stable offset equals the high watermark, even if a transaction is open.

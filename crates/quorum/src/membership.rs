@@ -390,7 +390,7 @@ fn decide_for_any_role(
 
 /// Encodes a request to join the quorum, for sending to the controller on another node.
 pub fn encode_join(request: JoinQuorum) -> Bytes {
-    ForwardedRequest::Submit { epoch: None, request: Request::JoinQuorum(request) }.encode()
+    ForwardedRequest::Submit { epoch: None, request: Request::JoinQuorum(request), arrival: None }.encode()
 }
 
 /// Decodes the controller's response to [`encode_join`]. Returns `None` if the response is malformed or of the wrong

@@ -37,6 +37,8 @@ pub struct QuorumMetrics {
     pub transaction_commits: AtomicU64,
     /// The number of transactions that this node aborted as the controller, except because a partition lost records.
     pub transaction_aborts: AtomicU64,
+    /// The number of transactions that this node aborted because a partition may have lost records.
+    pub transaction_data_loss_aborts: AtomicU64,
     /// The number of this broker's heartbeats that received no response from a controller.
     pub unanswered_heartbeats: AtomicU64,
     /// The timer for the writes and fsyncs of this node's metadata log.

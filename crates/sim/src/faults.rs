@@ -122,6 +122,8 @@ pub struct FaultDriver {
     leaving_node: Option<usize>,
     /// Whether that node has been stopped permanently.
     has_left: bool,
+    /// The last target of [`FaultDriver::aim_pause`].
+    aimed_pause: Option<usize>,
     /// For each node whose disk is full, the capacity in bytes.
     capacities: Vec<Option<u64>>,
     /// The number of hosts when the links were last set.
@@ -144,6 +146,7 @@ impl FaultDriver {
             reinstalls: vec![None; nodes],
             leaving_node: plan.leaving_node,
             has_left: false,
+            aimed_pause: None,
             capacities: vec![None; nodes],
             hosts: 0,
             saboteur,
@@ -168,6 +171,24 @@ impl FaultDriver {
     /// Returns whether a broker is shutting down. It still counts as running, but its restart may damage its disk.
     pub fn has_stopping_node(&self) -> bool {
         self.processes.iter().any(|process| matches!(process, Process::Stopping { .. }))
+    }
+
+    /// Pauses `target` from the next tick until the target changes, but not beyond `until_ms`.
+    pub fn aim_pause(&mut self, target: Option<usize>, now_ms: u64, until_ms: u64) {
+        let previous = std::mem::replace(&mut self.aimed_pause, target);
+        if previous == target || now_ms >= until_ms {
+            return;
+        }
+        for active in &mut self.active {
+            if matches!(active.fault, Fault::Pause { node } if Some(node) == previous) {
+                active.until_ms = now_ms;
+            }
+        }
+        self.pending.extend(target.map(|node| ScheduledFault {
+            at_ms: now_ms,
+            until_ms,
+            fault: Fault::Pause { node },
+        }));
     }
 
     /// Shuts down the node that leaves the cluster, and never starts it again.

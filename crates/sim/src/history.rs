@@ -21,6 +21,8 @@ pub struct History {
     pub unclean: UncleanHistory,
     /// Whether the operator has decided to stop the node that leaves the cluster.
     pub stops_leaving_node: bool,
+    /// The node that a producer wants to be paused, because it coordinates the producer's transactions.
+    pub paused_coordinator: Option<usize>,
     /// For each topic whose `retention.ms` the clients change, a model of the values that a read may return.
     pub configs: BTreeMap<String, Register>,
     /// For each partition, the first offset that no client may delete. See [`crate::clients::pipelining`].

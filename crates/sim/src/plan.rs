@@ -357,6 +357,14 @@ impl Plan {
         self.settings.iter().find(|(key, _)| *key == name).map(|(_, value)| value.as_str())
     }
 
+    /// Returns whether a transaction's coordinator is sometimes paused right before it receives an EndTxn.
+    pub fn pauses_coordinators(&self) -> bool {
+        self.seed % 4 == 1
+            && self.nodes >= 3
+            && self.kinds.contains(&Pause)
+            && self.workloads.contains(&Workload::Transactions)
+    }
+
     /// Returns the nodes that are members of the cluster at the end.
     pub fn staying_nodes(&self) -> impl Iterator<Item = usize> {
         (0..self.nodes).filter(|node| Some(*node) != self.leaving_node)

@@ -31,7 +31,7 @@ use crate::trace::LogSites;
 /// converge (invariants L1 and L2).
 const LIVENESS_BOUND_MS: u64 = 60_000;
 /// The interval in simulated milliseconds at which exited brokers and the conditions of a phase are checked.
-const TICK_MS: u64 = 50;
+pub(crate) const TICK_MS: u64 = 50;
 
 /// The result of simulating one seed.
 pub struct SimulationResult {
@@ -162,6 +162,8 @@ impl Simulation<'_> {
         if self.run.history.lock().stops_leaving_node {
             self.faults.stop_leaving_node(&mut self.cluster)?;
         }
+        let coordinator = self.run.history.lock().paused_coordinator;
+        self.faults.aim_pause(coordinator, self.cluster.now_ms(), self.plan.duration_ms);
         self.faults.tick(&mut self.cluster)?;
         let until_ms = limit_ms.min(self.cluster.now_ms() + TICK_MS).min(self.faults.next_change_ms());
         self.cluster.run(until_ms, &mut || false)?;

@@ -130,6 +130,7 @@ pub(super) fn records() -> Vec<Record> {
         fenced: false,
         registered_ms: 6,
         state_change_offset: 12,
+        fenced_offset: 0,
         is_controller_only: false,
     };
     let partition = PartitionRecord {

@@ -8,6 +8,7 @@ use chronik_coordinator::{
 };
 use chronik_protocol::MAX_STRING_BYTES;
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::types::Offset;
 use tokio::sync::oneshot;
 
 use super::{AnyGroup, Groups, LoadGroupError, LoadedGroupState};
@@ -55,7 +56,13 @@ enum PendingResponse<T> {
 
 impl Groups {
     /// Handles JoinGroup. In a classic group, waits until the join phase of the rebalance completes.
-    pub(crate) async fn join(self: &Arc<Self>, group_id: &str, owner: &Owner, join: JoinRequest) -> JoinResponse {
+    pub(crate) async fn join(
+        self: &Arc<Self>,
+        group_id: &str,
+        since: Offset,
+        owner: &Owner,
+        join: JoinRequest,
+    ) -> JoinResponse {
         let member_id = join.member_id.clone();
         // As in Kafka, a request that already has a member ID does not create the group.
         let create = member_id.is_empty();
@@ -67,7 +74,7 @@ impl Groups {
             return JoinResponse::rejected(member_id, ErrorCode::InconsistentGroupProtocol);
         }
         let settings = self.classic_settings();
-        let pending = self.with_group(group_id, create, |state, now_ms, out| {
+        let pending = self.change_group(group_id, since, create, |state, now_ms, out| {
             if state.is_empty_consumer_group() && !create {
                 return Err(ErrorCode::UnknownMemberId);
             }
@@ -157,10 +164,11 @@ impl Groups {
     pub(crate) async fn leave(
         self: &Arc<Self>,
         group_id: &str,
+        since: Offset,
         leavers: &[LeavingMember],
     ) -> Vec<Result<(), ErrorCode>> {
         let settings = self.classic_settings();
-        let left = self.with_group(group_id, false, |state, now_ms, out| {
+        let left = self.change_group(group_id, since, false, |state, now_ms, out| {
             state.is_resized = true;
             let results = match &mut state.group {
                 AnyGroup::Classic(group) => group.leave(now_ms, leavers, out),

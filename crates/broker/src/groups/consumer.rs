@@ -9,7 +9,7 @@ use chronik_coordinator::{
 };
 use chronik_metadata::Image;
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::types::TopicId;
+use chronik_protocol::types::{Offset, TopicId};
 use tracing::info;
 
 use super::classic::wait_until_durable;
@@ -98,6 +98,7 @@ impl Groups {
     pub(crate) async fn consumer_heartbeat(
         self: &Arc<Self>,
         group_id: &str,
+        since: Offset,
         owner: &Owner,
         request: Heartbeat,
         needs_member_id: bool,
@@ -107,7 +108,7 @@ impl Groups {
         let new_member_id = self.env.random.uuid().to_string();
         let joins = request.is_join();
         let classic_settings = self.classic_settings();
-        let handled = self.with_group(group_id, joins, |state, _, out| {
+        let handled = self.change_group(group_id, since, joins, |state, _, out| {
             let snapshot = InputSnapshot { may_describe: Some(may_describe), ..self.snapshot(group_id) };
             let growth = match &state.group {
                 AnyGroup::Consumer(group) => group.heartbeat_growth(&request),

@@ -409,6 +409,22 @@ impl Groups {
         }
     }
 
+    /// Like [`Groups::with_group`], for a change that a client has requested. Fails if another broker may have
+    /// coordinated the group after `since`, which is the metadata offset of the request's arrival (decision 0066).
+    fn change_group<R>(
+        self: &Arc<Self>,
+        group_id: &str,
+        since: Offset,
+        create: bool,
+        operation: impl FnOnce(&mut LoadedGroupState, i64, &mut Effects) -> R,
+    ) -> Result<R, LoadGroupError> {
+        // The check follows the loading of the group, because the controller checks only the time after that.
+        self.with_group(group_id, create, |state, now_ms, out| {
+            let is_current = self.controller.image().is_coordinator_since(self.settings.node_id(), group_id, since);
+            is_current.then(|| operation(state, now_ms, out)).ok_or(LoadGroupError::NotCoordinator)
+        })?
+    }
+
     /// Completes an operation on a group: sends its responses, starts a task that writes any changes to the metadata
     /// log, updates the group's timer, and unloads the group if it is idle.
     fn apply_effects(

@@ -40,6 +40,8 @@ pub(crate) struct Committer<'a> {
     pub(crate) generation: i32,
     /// Whether the OffsetCommit version supports member epochs (KIP-848).
     pub(crate) supports_epochs: bool,
+    /// The metadata offset of the request's arrival.
+    pub(crate) since: Offset,
 }
 
 impl AnyGroup {
@@ -91,7 +93,7 @@ impl Groups {
         let (group_id, config) = (commit.group_id.clone(), self.settings.config());
         let (acks, budget_bytes) = (config.groups.commit_acks, config.groups.offsets_budget_bytes);
         let budget = Some((String::from(&**owner), budget_bytes));
-        let queued = self.with_group(&group_id, committer.generation < 0, |state, now_ms, _| {
+        let queued = self.change_group(&group_id, committer.since, committer.generation < 0, |state, now_ms, _| {
             let rejected = match &mut state.group {
                 AnyGroup::Classic(group) => {
                     group.check_commit(now_ms, committer.member_id, committer.instance_id, committer.generation)?;
@@ -160,7 +162,7 @@ impl Groups {
         let Committer { member_id, instance_id, generation, .. } = committer;
         let CommitOffsets { group_id, topics, .. } = commit;
         let budget_bytes = self.settings.config().groups.offsets_budget_bytes;
-        let queued = self.with_group(&group_id, generation < 0, |state, _, _| {
+        let queued = self.change_group(&group_id, committer.since, generation < 0, |state, _, _| {
             let checked = match &state.group {
                 AnyGroup::Classic(group) => group.check_transactional_commit(member_id, instance_id, generation),
                 AnyGroup::Consumer(group) => {
@@ -181,7 +183,7 @@ impl Groups {
             });
             // The write is queued under the group lock, and not batched with other operations, so that it precedes the
             // next generation. Otherwise the partition's next owner could fetch an offset that is not yet unstable.
-            checked.map(|()| self.controller.queue(Request::Transactions(Transactions { operations: vec![operation] })))
+            checked.map(|()| self.controller.queue(Request::Transactions(Transactions::new(vec![operation]))))
         });
         let queued = queued.map_err(|load_error| load_error.error(ErrorCode::IllegalGeneration))??;
         let result = match queued.await.map_err(|e| coordinator_error(&e))? {
@@ -221,16 +223,20 @@ impl Groups {
 
     /// Deletes an empty group and its offsets. The deletion starts during this call, without waiting for the returned
     /// future to be polled.
-    pub(crate) fn delete(self: &Arc<Self>, group_id: &str) -> impl Future<Output = Result<(), ErrorCode>> + use<> {
+    pub(crate) fn delete(
+        self: &Arc<Self>,
+        group_id: &str,
+        since: Offset,
+    ) -> impl Future<Output = Result<(), ErrorCode>> + use<> {
         /// Backoff between attempts to delete a group while a metadata log write for it, such as the last member
         /// leaving, is in progress. After the last attempt the client gets `COORDINATOR_LOAD_IN_PROGRESS`.
         const RETRY_BACKOFFS_MS: [u64; 5] = [2, 10, 50, 250, 1_000];
-        let (first, groups, group_id) = (self.remove(group_id, false), self.clone(), group_id.to_owned());
+        let (first, groups, group_id) = (self.remove(group_id, since, false), self.clone(), group_id.to_owned());
         async move {
             let (mut removed, mut backoffs_ms) = (first.await, RETRY_BACKOFFS_MS.into_iter());
             while let (Err(ErrorCode::CoordinatorLoadInProgress), Some(backoff_ms)) = (removed, backoffs_ms.next()) {
                 tokio::time::sleep(std::time::Duration::from_millis(backoff_ms)).await;
-                removed = groups.remove(&group_id, false).await;
+                removed = groups.remove(&group_id, since, false).await;
             }
             removed
         }
@@ -239,9 +245,10 @@ impl Groups {
     fn remove(
         self: &Arc<Self>,
         group_id: &str,
+        since: Offset,
         only_without_offsets: bool,
     ) -> impl Future<Output = Result<(), ErrorCode>> + use<> {
-        let queued = self.with_group(group_id, false, |state, _, out| {
+        let queued = self.change_group(group_id, since, false, |state, _, out| {
             if state.group.is_dead() {
                 return Err(ErrorCode::GroupIdNotFound);
             }
@@ -298,9 +305,10 @@ impl Groups {
     pub(crate) async fn delete_offsets(
         self: &Arc<Self>,
         group_id: &str,
+        since: Offset,
         mut topics: BTreeMap<String, (TopicId, Vec<PartitionId>)>,
     ) -> Result<BTreeSet<String>, ErrorCode> {
-        let queued = self.with_group(group_id, false, |state, _, _| {
+        let queued = self.change_group(group_id, since, false, |state, _, _| {
             let subscribed = match &state.group {
                 group if group.is_dead() => return Err(ErrorCode::GroupIdNotFound),
                 AnyGroup::Classic(group) => group.subscribed_topics().ok_or(ErrorCode::NonEmptyGroup)?,
@@ -346,7 +354,7 @@ impl Groups {
             time_slice.yield_if_expired(&*self.env.clock).await;
             if group_id.len() > MAX_STRING_BYTES {
                 // No request can name this group. If the removal fails, the next check repeats it.
-                let _ = self.remove(group_id, false).await;
+                let _ = self.remove(group_id, Offset::MAX, false).await;
                 continue;
             }
             let now_ms = self.env.clock.wall_ms();
@@ -372,7 +380,7 @@ impl Groups {
             });
             let result = match queued.ok().flatten() {
                 Some(Some(queued)) => queued.await,
-                Some(None) => self.remove(group_id, true).await,
+                Some(None) => self.remove(group_id, Offset::MAX, true).await,
                 None => continue,
             };
             match result {

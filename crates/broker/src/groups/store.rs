@@ -249,7 +249,7 @@ where
 pub(super) fn coordinator_error(error: &SubmitError) -> ErrorCode {
     match error {
         SubmitError::Busy | SubmitError::OutcomeUnknown => ErrorCode::CoordinatorNotAvailable,
-        SubmitError::NotController | SubmitError::Stopping => ErrorCode::NotCoordinator,
+        SubmitError::NotController | SubmitError::Stopping | SubmitError::Stale => ErrorCode::NotCoordinator,
         SubmitError::OutOfResources { .. } | SubmitError::Failed { .. } => ErrorCode::CoordinatorNotAvailable,
         SubmitError::TooLarge => error.code(),
     }

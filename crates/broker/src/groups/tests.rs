@@ -8,6 +8,7 @@ use chronik_env::sim_disk::DiskCall;
 use chronik_metadata::record::GroupRecord;
 use chronik_metadata::request::StoreGroup;
 use chronik_protocol::messages::ListGroupsRequest;
+use chronik_protocol::types::Offset;
 
 use crate::budget::Charge;
 use crate::testing::TestBroker;
@@ -39,12 +40,12 @@ fn member_leaving_during_shutdown_is_absent_after_restart() {
         let owner = "User:test".into();
         for member in ["a", "b"] {
             groups
-                .consumer_heartbeat(GROUP, &owner, join_request(member), true, all())
+                .consumer_heartbeat(GROUP, Offset::MAX, &owner, join_request(member), true, all())
                 .await
                 .expect("member should join the group");
         }
         let commit = disk.block_calls(DiskCall::SyncData, "/data/__meta-0/");
-        let first = groups.consumer_heartbeat(GROUP, &owner, leave_request("a"), true, all());
+        let first = groups.consumer_heartbeat(GROUP, Offset::MAX, &owner, leave_request("a"), true, all());
         tokio::pin!(first);
         while commit.blocked_calls() == 0 {
             assert!(
@@ -53,7 +54,7 @@ fn member_leaving_during_shutdown_is_absent_after_restart() {
             );
         }
         // The second member's leave request is queued behind the blocked metadata log write for the first member's.
-        let second = groups.consumer_heartbeat(GROUP, &owner, leave_request("b"), true, all());
+        let second = groups.consumer_heartbeat(GROUP, Offset::MAX, &owner, leave_request("b"), true, all());
         tokio::pin!(second);
         assert!(tokio::time::timeout(Duration::ZERO, &mut second).await.is_err());
         let shutdown = broker.shutdown();
@@ -98,20 +99,20 @@ fn principal_is_charged_only_for_what_it_adds_to_a_shared_group() {
         let (large, small) = ("User:large".into(), "User:small".into());
         let all = || Box::new(|_: &str| true);
         let large_member = Heartbeat { client_id: "c".repeat(30_000), ..join_request("a") };
-        assert!(groups.consumer_heartbeat(GROUP, &large, large_member, true, all()).await.is_ok());
+        assert!(groups.consumer_heartbeat(GROUP, Offset::MAX, &large, large_member, true, all()).await.is_ok());
         let used_bytes = || {
             let mut probe = Charge::new(&groups.members_budget, "User:small".into());
             (0..).step_by(100).find(|limit| probe.grow(GROUP, 0, *limit).is_ok()).expect("some limit is enough")
         };
         let wrong_epoch = Heartbeat { member_epoch: 99, client_id: "c".repeat(31_000), ..join_request("a") };
-        assert!(groups.consumer_heartbeat(GROUP, &small, wrong_epoch, true, all()).await.is_err());
+        assert!(groups.consumer_heartbeat(GROUP, Offset::MAX, &small, wrong_epoch, true, all()).await.is_err());
         assert_eq!(used_bytes(), 0, "a rejected request should cost nothing");
-        assert!(groups.consumer_heartbeat(GROUP, &small, join_request("b"), true, all()).await.is_ok());
+        assert!(groups.consumer_heartbeat(GROUP, Offset::MAX, &small, join_request("b"), true, all()).await.is_ok());
         assert!((1..10_000).contains(&used_bytes()), "the other principal's member should not be charged");
         for instance_id in ["one", "two"] {
             let (client_id, instance_id) = ("c".repeat(20_000), Some(instance_id.to_owned()));
             let renamed = Heartbeat { client_id, instance_id, ..join_request("a") };
-            assert!(groups.consumer_heartbeat(GROUP, &large, renamed, true, all()).await.is_ok());
+            assert!(groups.consumer_heartbeat(GROUP, Offset::MAX, &large, renamed, true, all()).await.is_ok());
             assert!(used_bytes() < 10_000, "a new instance ID should not move the member to another principal");
         }
         let image = api.controller.image();

@@ -88,7 +88,7 @@ pub(crate) enum HandledBy {
     AnyBroker,
     /// The leader of the partition handles the request.
     PartitionLeader,
-    /// The group coordinator handles the request.
+    /// The coordinator of the group or the transactional ID handles the request.
     Coordinator,
     /// Any broker accepts the request and forwards it to the active controller.
     Controller,
@@ -266,7 +266,7 @@ The **Required ACLs** column applies only if `authorizer.class.name` is set. Wit
             let handler = match policy.handled_by {
                 HandledBy::AnyBroker => "Any broker",
                 HandledBy::PartitionLeader => "Partition leader",
-                HandledBy::Coordinator => "Group coordinator",
+                HandledBy::Coordinator => "Coordinator",
                 HandledBy::Controller => "Controller (through any broker)",
             };
             let acls = if policy.permission.is_empty() { "None" } else { policy.permission };

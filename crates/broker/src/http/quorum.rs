@@ -180,6 +180,9 @@ fn write_counters(text: &mut Exposition, metrics: &QuorumMetrics) {
     text.counter("chronik_transaction_commits", help, metrics.transaction_commits.load(Ordering::Relaxed));
     let help = "Number of transactions that this node aborted as active controller, on request or after a timeout";
     text.counter("chronik_transaction_aborts", help, metrics.transaction_aborts.load(Ordering::Relaxed));
+    let help = "Number of transactions that this node aborted as active controller because records may have been lost";
+    let aborts = metrics.transaction_data_loss_aborts.load(Ordering::Relaxed);
+    text.counter("chronik_transaction_data_loss_aborts", help, aborts);
     text.family(
         "chronik_quorum_elections",
         MetricType::Counter,

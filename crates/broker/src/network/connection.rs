@@ -26,6 +26,7 @@ use tokio::time::{Instant, Sleep};
 use tracing::{debug, info};
 
 use super::Network;
+use super::arrivals::ArrivalWatch;
 use super::authentication::{self, SaslAuthenticator};
 use super::connections::ConnectionGuard;
 use super::input::{FrameReader, InputError, ReadStatus};
@@ -227,13 +228,14 @@ impl Connection {
     async fn run(&mut self, chain: &mut ClientChain) -> StopReason {
         let (network, authentication) = (self.network.clone(), self.authentication.clone());
         let (mut stop, listener) = (network.stop.clone(), self.origin.listener);
+        let mut arrivals = network.arrivals.watch(self.origin.arrival);
         tokio::select! {
             biased;
             // Poll the timers first, because a busy connection would use up the task's cooperative budget and starve
             // them.
             reason = wait_for_revocation(&network, listener, authentication.as_deref(), chain) => StopReason::Rejected(reason),
             () = authentication_timeout(authentication.as_deref()) => StopReason::Rejected("the client did not complete SASL authentication within 10 seconds".to_owned()),
-            stop_reason = poll_fn(|cx| self.poll(cx)) => stop_reason,
+            stop_reason = poll_fn(|cx| self.poll(cx, &mut arrivals)) => stop_reason,
             () = stop.wait() => StopReason::ShuttingDown,
             () = wait_until_unavailable(&network.state), if !self.is_node => StopReason::BrokerUnavailable,
         }
@@ -336,10 +338,15 @@ fn start_request(
             }
             let scheduling = policy(header.api_key).map_or(Scheduling::Sequential, |policy| policy.scheduling);
             match network.api.api() {
-                Some(api) => (PendingResponse::Running(api.clone().handle(origin, header, body)), scheduling),
+                Some(api) => (
+                    PendingResponse::Running(api.clone().handle(network.arrivals.after_start(origin), header, body)),
+                    scheduling,
+                ),
                 None => {
                     let network = network.clone();
-                    let response = async move { network.api.wait().await.handle(origin, header, body).await };
+                    let response = async move {
+                        network.api.wait().await.handle(network.arrivals.after_start(origin), header, body).await
+                    };
                     // A request that waits for broker startup has not taken effect yet, so later requests must not
                     // start before it completes.
                     (PendingResponse::Running(Box::pin(response)), Scheduling::Sequential)
@@ -361,7 +368,8 @@ impl Drop for Connection {
 }
 
 impl Connection {
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<StopReason> {
+    fn poll(&mut self, cx: &mut Context<'_>, arrivals: &mut ArrivalWatch) -> Poll<StopReason> {
+        arrivals.poll(cx);
         let time_slice = TimeSlice::start(&*self.network.env.clock);
         loop {
             if self.proper_thread() != self.thread {
@@ -390,6 +398,7 @@ impl Connection {
             self.update_memory_usage();
             if self.update_read_interest(cx) {
                 match self.poll_read(cx) {
+                    Ok(false) if self.input.buffered_bytes() == 0 => arrivals.on_pending(&mut self.origin.arrival),
                     Ok(read) => progress |= read,
                     Err(e) => return Poll::Ready(StopReason::Failed(e)),
                 }
@@ -624,8 +633,9 @@ impl Connection {
     }
 
     /// Starts a client's request. A large request is decoded and handled on a bulk thread.
-    fn handle_client_request(&self, frame: Bytes) -> (PendingResponse, Scheduling) {
+    fn handle_client_request(&mut self, frame: Bytes) -> (PendingResponse, Scheduling) {
         let origin = self.origin.clone();
+        self.origin.sent_after = self.network.api.metadata_offset();
         if let Some(parsed) = frame::parse_small_request(frame.clone()) {
             return start_request(&self.network, origin, Ok(parsed));
         }

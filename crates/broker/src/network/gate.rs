@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use chronik_protocol::types::Offset;
 use tokio::sync::Notify;
 
 use crate::api::Api;
@@ -24,6 +25,11 @@ impl StartupGate {
     /// Returns the request handler, or `None` if the broker is still starting.
     pub(super) fn api(&self) -> Option<&Arc<Api>> {
         self.api.get()
+    }
+
+    /// Returns the offset of the latest metadata image, or -1 if the broker is still starting.
+    pub(super) fn metadata_offset(&self) -> Offset {
+        self.api().map_or(Offset::UNKNOWN, |api| api.image().offset())
     }
 
     /// Waits until the broker has started and returns the request handler.

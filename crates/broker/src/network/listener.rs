@@ -1,6 +1,7 @@
 //! Binds the listener sockets and accepts connections, subject to the connection limits and connection creation rate
 //! quotas.
 
+use std::future::poll_fn;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,9 +10,11 @@ use chronik_config::{BrokerConfig, HostPort};
 use chronik_env::Env;
 use chronik_env::block::BlockPool;
 use chronik_env::net::{self, ListenOptions};
+use chronik_metadata::arrival::Arrival;
 use serde_json::json;
 use tracing::debug;
 
+use super::arrivals::Arrivals;
 use super::authentication::{IdentityProviders, NodeAccounts, tls_handshake};
 use super::connection::Connection;
 use super::connections::{ConnectionAttempt, ConnectionGuard, Connections};
@@ -103,6 +106,7 @@ pub(crate) struct Network {
     pub(crate) identity_providers: IdentityProviders,
     pub(crate) audit: Arc<Audit>,
     pub(crate) api: StartupGate,
+    pub(crate) arrivals: Arrivals,
     pub(crate) peers: Arc<Peers>,
     pub(crate) quotas: Arc<ClientQuotas>,
     pub(crate) requests: Arc<RequestMemory>,
@@ -118,14 +122,26 @@ pub(crate) fn accept(network: &Arc<Network>, mut bound: BoundListener) {
     let network = network.clone();
     tasks.spawn_control(Box::pin(async move {
         let mut stop = network.stop.clone();
+        let mut arrival = Arrival::BEFORE_START;
+        let mut arrivals = network.arrivals.watch(arrival);
         loop {
+            // A connection in the backlog can already contain requests.
+            let mut accepting = bound.socket.accept();
+            let accept = poll_fn(|cx| {
+                arrivals.poll(cx);
+                let accepted = accepting.as_mut().poll(cx);
+                if accepted.is_pending() {
+                    arrivals.on_pending(&mut arrival);
+                }
+                accepted
+            });
             let accepted = tokio::select! {
                 biased;
                 () = stop.wait() => return,
-                accepted = bound.socket.accept() => accepted,
+                accepted = accept => accepted,
             };
             match accepted {
-                Ok(incoming) => admit(&network, incoming, bound.listener, &pools, &detector),
+                Ok(incoming) => admit(&network, incoming, arrival, bound.listener, &pools, &detector),
                 Err(e) => {
                     log_limited!(network.env.log_limiter, warn, bound.listener, listener = %bound.address,
                         "failed to accept a connection; retrying in 100 ms: {e}");
@@ -173,6 +189,7 @@ fn throttle_ms(network: &Network, config: &BrokerConfig, attempt: ConnectionAtte
 fn admit(
     network: &Arc<Network>,
     mut incoming: Box<dyn net::Incoming>,
+    arrival: Arrival,
     listener: usize,
     pools: &[BlockPool],
     detector: &NodeDetector,
@@ -207,6 +224,8 @@ fn admit(
         return;
     }
     let mut origin = Origin::new(peer, incoming.local(), listener, network.connections.next_id());
+    origin.arrival = arrival;
+    origin.sent_after = network.api.metadata_offset();
     origin.is_controller_listener = config.listeners.get(listener).is_some_and(|listener| listener.controller);
     let pool = pools[origin.connection_id as usize % pools.len()].clone();
     // Listeners that only nodes use bypass the thread for clients' handshakes.

@@ -1,6 +1,7 @@
 //! The network layer: accepts connections within the configured limits, authenticates clients, reads request frames and
 //! writes responses in order.
 
+mod arrivals;
 mod authentication;
 mod connection;
 mod connections;
@@ -12,6 +13,7 @@ mod pipeline;
 mod placement;
 mod relay;
 
+pub(crate) use arrivals::Arrivals;
 pub(crate) use authentication::{
     AuthRateLimiter, IdentityProviders, ListenerAccounts, NodeAccounts, spawn_certificate_reloader, tls_handshake,
 };

@@ -29,7 +29,11 @@ pub(crate) fn connect_locally(network: &Arc<Network>, client: &Origin) -> io::Re
     let attempt = ConnectionAttempt { ip, listener, is_inter_node: false, is_unauthenticated: false };
     let guard = network.connections.admit(attempt, &network.settings.config()).map_err(io::Error::other)?;
     let id = network.connections.next_id();
-    let origin = Origin { principal: client.principal.clone(), ..Origin::new(client.peer, client.local, listener, id) };
+    let origin = Origin {
+        principal: client.principal.clone(),
+        arrival: network.arrivals.latest(),
+        ..Origin::new(client.peer, client.local, listener, id)
+    };
     let ((near, far), shared) = (tokio::io::duplex(PIPE_BYTES), network.clone());
     let served = async move {
         let mut connection =
@@ -51,5 +55,9 @@ pub(super) fn relayed_origin(network: &Network, node: &Origin, payload: &[u8]) -
     let named = for_clients().find(|(_, listener)| listener.name == client.listener);
     let (listener, _) =
         named.or_else(|| for_clients().next()).ok_or("a dedicated controller does not serve relayed requests")?;
-    Ok(Origin { principal, ..Origin::new(client.peer, node.local, listener, node.connection_id) })
+    Ok(Origin {
+        principal,
+        arrival: node.arrival,
+        ..Origin::new(client.peer, node.local, listener, node.connection_id)
+    })
 }

@@ -254,7 +254,7 @@ impl Partitions {
             }
             // The report shares no request with other operations, which the controller rejects if its disk is full.
             let operations = vec![TransactionOperation::ReportMarkers(markers.clone())];
-            let result = timeout(MARKER_TIMEOUT, self.controller.transactions(Transactions { operations })).await;
+            let result = timeout(MARKER_TIMEOUT, self.controller.transactions(Transactions::new(operations))).await;
             if matches!(&result, Ok(Ok(results)) if results.iter().all(Result::is_ok)) {
                 backoff = INITIAL_RETRY_BACKOFF;
                 continue;

@@ -121,7 +121,13 @@ fn groups_move_as_brokers_register_and_unregister() {
         let (controller, groups) = (&api.controller, &api.group.groups);
         let owner = "User:test".into();
         let commit = async |group_id: &str| {
-            let committer = Committer { member_id: "", instance_id: None, generation: -1, supports_epochs: false };
+            let committer = Committer {
+                since: Offset::MAX,
+                member_id: "",
+                instance_id: None,
+                generation: -1,
+                supports_epochs: false,
+            };
             let commit = CommitOffsets { group_id: group_id.to_owned(), topics: Vec::new(), retention_ms: None };
             groups.commit(&owner, committer, commit).await.map(drop)
         };
@@ -187,9 +193,9 @@ fn groups_move_as_brokers_register_and_unregister() {
             .expect("the controller handles the request")
             .expect("the broker is unregistered");
         assert_eq!(commit(&remote_group).await, Ok(()));
-        assert_eq!(groups.join(&remote_group, &owner, join()).await.error, ErrorCode::None);
+        assert_eq!(groups.join(&remote_group, Offset::MAX, &owner, join()).await.error, ErrorCode::None);
         // The second JoinGroup request blocks until the first member rejoins.
-        let pending_join = groups.join(&remote_group, &owner, join());
+        let pending_join = groups.join(&remote_group, Offset::MAX, &owner, join());
         tokio::pin!(pending_join);
         assert!(tokio::time::timeout(Duration::ZERO, &mut pending_join).await.is_err());
         register(BrokerId(REMOTE_BROKER)).await;

@@ -29,7 +29,7 @@ use crate::http::{self, MonitoredBroker};
 use crate::lifecycle::{self, AdvertisedEndpoints, BrokerEpochs, BrokerLifecycle, JoiningNode, Registration};
 use crate::maintenance::{self, MaintenanceContext};
 use crate::metrics::Metrics;
-use crate::network::{self, Connections, IdentityProviders, Network, NodeAccounts, StartupGate};
+use crate::network::{self, Arrivals, Connections, IdentityProviders, Network, NodeAccounts, StartupGate};
 use crate::partitions::{self, Partitions, ReplicationThrottle, ThrottleSide};
 use crate::peers::Peers;
 use crate::quotas::ClientQuotas;
@@ -97,6 +97,7 @@ pub(super) async fn listen(
         identity_providers,
         audit: Arc::new(Audit::new(env.clock.clone(), settings.clone())),
         api: StartupGate::default(),
+        arrivals: Arrivals::default(),
         peers,
         quotas: Arc::new(ClientQuotas::new(config)),
         requests: Arc::new(RequestMemory::new(config.queued_max_request_bytes)),
@@ -345,7 +346,9 @@ impl Components {
     }
 
     /// Serves the waiting client requests, starts the periodic tasks and reports readiness.
-    pub(super) fn serve_clients(&self, Network { env, settings, state, audit, api, peers, stop, .. }: &Network) {
+    pub(super) fn serve_clients(&self, network: &Network) {
+        let Network { env, settings, state, audit, api, arrivals, peers, stop, .. } = network;
+        arrivals.start(&*env.tasks, settings.node_id(), &self.controller, stop);
         api.open(self.api.clone());
         let audit_topic = AuditTopicWriter {
             env: env.clone(),

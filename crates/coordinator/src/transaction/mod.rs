@@ -13,8 +13,9 @@ mod timers;
 use chronik_metadata::controller::Entry;
 use chronik_metadata::error::TransactionError;
 use chronik_metadata::image::{Producer, TransactionalId};
-use chronik_metadata::request::{TransactionOperation, TransactionResult, Transactions};
+use chronik_metadata::request::{Receipt, TransactionOperation, TransactionResult, Transactions};
 use chronik_metadata::{Controller, Decision, Image, Record, Response};
+use chronik_protocol::fault_injection::{Fault, is_injected};
 
 pub use self::extend::can_extend;
 pub use self::markers::{Marker, Resolution, due_markers, is_after, resolve_unexplained, verify};
@@ -57,14 +58,22 @@ pub fn handle(
 ) -> Decision {
     let mut results = Vec::new();
     let records = controller.build_entry(now_ms, &mut |entry| {
-        results.extend(batch.operations.iter().map(|operation| run(entry, settings, operation)));
+        results.extend(batch.operations.iter().map(|(operation, receipt)| run(entry, settings, operation, *receipt)));
     });
     Decision { records, response: Response::Transactions(results) }
 }
 
-fn run(entry: &mut Entry<'_>, settings: &TransactionSettings, operation: &TransactionOperation) -> TransactionResult {
+fn run(
+    entry: &mut Entry<'_>,
+    settings: &TransactionSettings,
+    operation: &TransactionOperation,
+    receipt: Option<Receipt>,
+) -> TransactionResult {
     if !entry.image().supports_transactions() {
         return Err(TransactionError::Unsupported);
+    }
+    if let Some(receipt) = receipt.filter(|_| !is_injected(Fault::StaleCoordinatorAccepted)) {
+        check_receipt(entry.image(), operation, receipt)?;
     }
     match operation {
         TransactionOperation::Init(request) => init::init(entry, settings, request),
@@ -81,6 +90,24 @@ fn run(entry: &mut Entry<'_>, settings: &TransactionSettings, operation: &Transa
         TransactionOperation::Abort { transactional_id, producer } => end::abort(entry, transactional_id, *producer),
         TransactionOperation::ReportMarkers(markers) => markers::report(entry, markers),
     }
+}
+
+/// Rejects a request that its client may have abandoned and repeated since (decision 0066).
+fn check_receipt(image: &Image, operation: &TransactionOperation, receipt: Receipt) -> Result<(), TransactionError> {
+    let id = operation.transactional_id().filter(|id| !id.is_empty()).ok_or(TransactionError::EmptyId)?;
+    if !receipt.arrival.still_coordinates(image, id) {
+        return Err(TransactionError::NotCoordinator);
+    }
+    // In version 1, consecutive transactions have the same epoch, so only its age ties an EndTxn to one of them.
+    if let TransactionOperation::End { producer, .. } = operation
+        && let Ok(state) = find_owned(image, id, *producer)
+        && let Some(last) = state.last().filter(|last| last.producer == (*producer).into())
+        && state.open().is_some()
+        && last.ended_offset > receipt.sent_after.0
+    {
+        return Err(TransactionError::Delayed);
+    }
+    Ok(())
 }
 
 fn add(entry: &mut Entry<'_>, records: Vec<Record>) -> Result<(), TransactionError> {

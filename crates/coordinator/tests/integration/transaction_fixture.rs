@@ -90,7 +90,7 @@ impl Cluster {
 
     pub fn run_all(&mut self, operations: Vec<TransactionOperation>) -> Vec<TransactionResult> {
         let decision =
-            transaction::handle(&mut self.controller, &self.settings, self.now_ms, &Transactions { operations });
+            transaction::handle(&mut self.controller, &self.settings, self.now_ms, &Transactions::new(operations));
         self.replicate(&decision.records);
         let Response::Transactions(results) = decision.response else { panic!("{:?}", decision.response) };
         results

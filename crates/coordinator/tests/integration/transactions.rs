@@ -167,7 +167,7 @@ fn kafka_9666_failed_fencing_writes_raise_the_epoch_once() {
     let (mut cluster, producer) = open_at(0);
     let committed = cluster.image().clone();
     for _ in 0..3 {
-        let batch = Transactions { operations: vec![init("x", Some(producer))] };
+        let batch = Transactions::new(vec![init("x", Some(producer))]);
         chronik_coordinator::transaction::handle(&mut cluster.controller, &cluster.settings, 0, &batch);
         cluster.controller.reset(committed.clone());
     }

@@ -76,6 +76,7 @@ impl EntryBuilder<'_> {
             fenced,
             registered_ms: self.now_ms,
             state_change_offset: state_change_offset.0,
+            fenced_offset: existing.map_or(0, |existing| existing.fenced_offset.0),
             is_controller_only: request.is_controller_only,
         });
         self.try_add([registration].into_iter().chain(undrain).collect())?;
@@ -124,6 +125,7 @@ impl EntryBuilder<'_> {
             Record::RegisterBroker(record::RegisterBroker {
                 fenced,
                 state_change_offset: self.offset.0,
+                fenced_offset: if fenced { self.offset.0 } else { broker.fenced_offset.0 },
                 ..broker.into()
             })
         };

@@ -15,6 +15,12 @@ pub enum TransactionError {
     /// The transactional ID is empty.
     #[error("the transactional ID must not be empty")]
     EmptyId,
+    /// The broker is not the ID's coordinator, or has not been so ever since the request arrived.
+    #[error("another broker coordinates the transactional ID, or has done so since the request arrived")]
+    NotCoordinator,
+    /// A version 1 EndTxn may be a delayed copy of the one that ended the previous transaction.
+    #[error("the request may have been sent before the previous transaction ended")]
+    Delayed,
     /// The timeout is not between 1 and this maximum in milliseconds.
     #[error("the transaction timeout must be between 1 and {0} ms (transaction.max.timeout.ms)")]
     InvalidTimeout(i32),
@@ -59,13 +65,16 @@ impl TransactionError {
         match self {
             TransactionError::Unsupported => ErrorCode::CoordinatorNotAvailable,
             TransactionError::EmptyId => ErrorCode::InvalidRequest,
+            TransactionError::NotCoordinator => ErrorCode::NotCoordinator,
             TransactionError::InvalidTimeout(_) => ErrorCode::InvalidTransactionTimeout,
             TransactionError::UnknownProducer => ErrorCode::InvalidProducerIdMapping,
             TransactionError::Fenced => ErrorCode::ProducerFenced,
             TransactionError::InvalidState => ErrorCode::InvalidTxnState,
             TransactionError::NotInTransaction => ErrorCode::TransactionAbortable,
             TransactionError::UnknownPartition(..) => ErrorCode::UnknownTopicOrPartition,
-            TransactionError::AwaitsMarkers | TransactionError::EntryFull => ErrorCode::ConcurrentTransactions,
+            TransactionError::AwaitsMarkers | TransactionError::EntryFull | TransactionError::Delayed => {
+                ErrorCode::ConcurrentTransactions
+            }
             TransactionError::TooManyIds(_) | TransactionError::TooLarge(_) | TransactionError::OwnerOverLimit(_) => {
                 ErrorCode::PolicyViolation
             }

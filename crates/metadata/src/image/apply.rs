@@ -97,6 +97,7 @@ impl Image {
             fenced: r.fenced,
             registered_ms: r.registered_ms,
             state_change_offset: Offset(r.state_change_offset),
+            fenced_offset: Offset(r.fenced_offset),
             is_drained: has_drain(self.broker_configs(Some(id))),
             is_controller_only: r.is_controller_only,
         };
@@ -298,6 +299,7 @@ impl From<&Broker> for RegisterBroker {
             fenced: broker.fenced,
             registered_ms: broker.registered_ms,
             state_change_offset: broker.state_change_offset.0,
+            fenced_offset: broker.fenced_offset.0,
             is_controller_only: broker.is_controller_only,
         }
     }

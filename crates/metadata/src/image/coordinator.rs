@@ -39,6 +39,11 @@ impl Image {
                 .all(|broker| !may_have_moved_group(broker))
     }
 
+    /// Returns the highest [`Broker::state_change_offset`] of any node, or -1 if there is no node.
+    pub fn last_state_change_offset(&self) -> Offset {
+        self.nodes().map(|node| node.state_change_offset).max().unwrap_or(Offset::UNKNOWN)
+    }
+
     /// Returns the brokers to report as the replicas of a partition of a system topic, in order of preference. They are
     /// ranked like coordinators, with fenced brokers last.
     pub fn system_replicas(&self, index: PartitionId) -> Vec<BrokerId> {

@@ -117,6 +117,8 @@ pub struct Broker {
     /// The offset of the last metadata log entry that fenced or unfenced the broker, turned its `broker.drain` config
     /// on or off, or registered a new incarnation of it. Each of these events can move group coordinators.
     pub state_change_offset: Offset,
+    /// The offset of the last metadata log entry that fenced the broker, or 0 if none did.
+    pub fenced_offset: Offset,
     /// Whether [`DRAIN_CONFIG`] is set. A drained broker receives no new replicas, and leads partitions or coordinates
     /// groups only if no other broker can.
     pub is_drained: bool,

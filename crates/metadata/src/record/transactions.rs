@@ -61,6 +61,9 @@ pub struct LastTransaction {
     /// The start time.
     #[prost(int64, tag = "4")]
     pub started_ms: i64,
+    /// The metadata log offset at which the transaction ended.
+    #[prost(int64, tag = "5")]
+    pub ended_offset: i64,
 }
 
 /// A record that removes an expired or evicted transactional ID.

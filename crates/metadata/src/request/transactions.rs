@@ -4,20 +4,35 @@ use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicI
 use serde::{Deserialize, Serialize};
 
 use super::NewOffset;
+use crate::arrival::Arrival;
 use crate::error::TransactionError;
 use crate::image::Producer;
 
 /// A batch of operations, which the controller runs in order and writes as one entry. Each succeeds or fails by itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transactions {
-    /// The operations.
-    pub operations: Vec<TransactionOperation>,
+    /// The operations, each with its receipt if a client sent it to the transaction coordinator.
+    pub operations: Vec<(TransactionOperation, Option<Receipt>)>,
+}
+
+/// The evidence by which the controller recognizes a stale request to a transaction coordinator (decision 0066).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Receipt {
+    /// The request's arrival at the coordinator.
+    pub arrival: Arrival,
+    /// The coordinator's metadata offset when it started the previous request of the same connection.
+    pub sent_after: Offset,
 }
 
 impl Transactions {
+    /// Creates a batch of operations that do not come from a transaction coordinator.
+    pub fn new(operations: Vec<TransactionOperation>) -> Self {
+        Transactions { operations: operations.into_iter().map(|operation| (operation, None)).collect() }
+    }
+
     /// Returns whether every operation reports markers. Such a batch only makes the image smaller.
     pub fn has_only_reports(&self) -> bool {
-        self.operations.iter().all(|operation| matches!(operation, TransactionOperation::ReportMarkers(_)))
+        self.operations.iter().all(|(operation, _)| matches!(operation, TransactionOperation::ReportMarkers(_)))
     }
 }
 
@@ -71,6 +86,21 @@ pub enum TransactionOperation {
     },
     /// Reports markers that are below the high watermark. A marker with a stale leader epoch is ignored.
     ReportMarkers(Vec<ReplicatedMarker>),
+}
+
+impl TransactionOperation {
+    /// Returns the transactional ID, or `None` for [`TransactionOperation::ReportMarkers`].
+    pub fn transactional_id(&self) -> Option<&str> {
+        match self {
+            Self::Init(InitProducer { transactional_id, .. })
+            | Self::StageOffsets(StageOffsets { transactional_id, .. })
+            | Self::AddPartitions { transactional_id, .. }
+            | Self::AddGroup { transactional_id, .. }
+            | Self::End { transactional_id, .. }
+            | Self::Abort { transactional_id, .. } => Some(transactional_id),
+            Self::ReportMarkers(_) => None,
+        }
+    }
 }
 
 /// The transaction protocol of a client's request.

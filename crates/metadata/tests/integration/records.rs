@@ -56,9 +56,10 @@ fn pinned() -> Vec<(Record, &'static str)> {
                 fenced: true,
                 registered_ms: 9,
                 state_change_offset: 0,
+                fenced_offset: 3,
                 is_controller_only: false,
             }),
-            "000a01080110021a1209080706050403020111100f0e0d0c0b0a09220b0a014c12016818844720032a017230013809",
+            "000a01080110021a1209080706050403020111100f0e0d0c0b0a09220b0a014c12016818844720032a0172300138095003",
         ),
         (Record::UnregisterBroker(UnregisterBroker { broker_id: 1, broker_epoch: 2 }), "000b0108011002"),
         (
@@ -228,9 +229,10 @@ fn pinned() -> Vec<(Record, &'static str)> {
                     is_committed: true,
                     is_first_in_epoch: true,
                     started_ms: 6,
+                    ended_offset: 8,
                 }),
             }),
-            "003c010a01781204080710021a04080710012003280432016f3805420c0a0408071001100118012006",
+            "003c010a01781204080710021a04080710012003280432016f3805420e0a04080710011001180120062808",
         ),
         (Record::RemoveTransactionalId(RemoveTransactionalId { transactional_id: "x".into() }), "003d010a0178"),
         (

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_env::net::BoxFuture;
+use chronik_metadata::arrival::Arrival;
 use chronik_metadata::cluster_time::ClockReport;
 use chronik_metadata::request::{BrokerHeartbeat, Request, Response};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
@@ -39,6 +40,9 @@ pub(crate) enum ForwardedRequest {
         /// does not know the epoch.
         epoch: Option<LeaderEpoch>,
         request: Request,
+        /// See [`ControllerHandle::for_client`].
+        #[serde(skip_serializing_if = "Option::is_none")]
+        arrival: Option<Arrival>,
     },
     Heartbeat(BrokerHeartbeat),
     /// A query for the quorum members' progress. See [`ControllerHandle::members`].
@@ -113,8 +117,8 @@ impl ControllerHandle {
             // Only winning an election makes a node the controller, so an `Activate` request from another node is
             // rejected.
             ForwardedRequest::Submit { request: Request::Activate(_), .. } => None,
-            ForwardedRequest::Submit { epoch, request } => {
-                let queued = self.send(request, RequestOrigin::Remote { epoch }, None);
+            ForwardedRequest::Submit { epoch, request, arrival } => {
+                let queued = self.send(request, RequestOrigin::Remote { epoch }, arrival, None);
                 Some(Box::pin(async move {
                     let result: Result<Response, SubmitError> = queued.await.map_err(|error| match error {
                         // This node's own metadata log has failed, so the sender must retry with the next

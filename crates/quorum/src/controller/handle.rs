@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use chronik_coordinator::transaction::TransactionSettings;
 use chronik_metadata::Image;
+use chronik_metadata::arrival::Arrival;
 use chronik_metadata::cluster_time::{ClockReport, ClusterTime};
 use chronik_metadata::controller::ControllerConfig;
 use chronik_metadata::error::{
@@ -106,6 +107,9 @@ pub enum SubmitError {
     /// The request was not processed because it would occupy the controller for too long.
     #[error("the request is too large for the controller to process at once; split it into smaller requests")]
     TooLarge,
+    /// The request was not processed, and only its client may retry it. See [`Arrival::may_forward`].
+    #[error("the node was fenced or replaced as the controller after it received the request; send it again")]
+    Stale,
 }
 
 impl SubmitError {
@@ -127,7 +131,7 @@ impl SubmitError {
     pub(crate) fn label(&self) -> &'static str {
         match self {
             SubmitError::Busy => "busy",
-            SubmitError::NotController => "not_controller",
+            SubmitError::NotController | SubmitError::Stale => "not_controller",
             SubmitError::OutcomeUnknown => "unknown",
             SubmitError::OutOfResources { .. } => "out_of_resources",
             SubmitError::Failed { .. } | SubmitError::TooLarge => "failed",
@@ -144,7 +148,7 @@ impl SubmitError {
     pub fn code(&self) -> ErrorCode {
         match self {
             SubmitError::Busy | SubmitError::OutcomeUnknown => ErrorCode::RequestTimedOut,
-            SubmitError::NotController | SubmitError::Stopping => ErrorCode::NotController,
+            SubmitError::NotController | SubmitError::Stopping | SubmitError::Stale => ErrorCode::NotController,
             SubmitError::OutOfResources { .. } | SubmitError::Failed { .. } => ErrorCode::KafkaStorageError,
             SubmitError::TooLarge => ErrorCode::PolicyViolation,
         }
@@ -228,6 +232,8 @@ pub struct ControllerHandle {
     status_queries: Arc<Semaphore>,
     barriers: Barriers,
     log: Arc<dyn MetadataLog>,
+    /// The arrival of the client request on whose behalf this handle submits requests, if any.
+    arrival: Option<Arrival>,
 }
 
 impl ControllerHandle {
@@ -238,7 +244,13 @@ impl ControllerHandle {
         log: Arc<dyn MetadataLog>,
     ) -> Self {
         let [admin_bytes, status_queries] = [MAX_ADMIN_BYTES, MAX_STATUS_QUERIES].map(Semaphore::new).map(Arc::new);
-        ControllerHandle { queues: Arc::new(queues), urgent, admin_bytes, status_queries, barriers, log }
+        ControllerHandle { queues: Arc::new(queues), urgent, admin_bytes, status_queries, barriers, log, arrival: None }
+    }
+
+    /// Returns a handle for a client's administrative request. The controller rejects what the handle submits with
+    /// [`SubmitError::Stale`] unless [`Arrival::may_forward`] holds.
+    pub fn for_client(&self, arrival: Arrival) -> Self {
+        ControllerHandle { arrival: Some(arrival), ..self.clone() }
     }
 
     /// Returns the replication status of each quorum member from the active controller. The list is empty on a
@@ -262,17 +274,18 @@ impl ControllerHandle {
     /// Enqueues a request at the time of the call, behind all earlier requests of its [`Lane`]. The future resolves
     /// when the request's records are committed and published. Dropping the future does not cancel the request.
     pub fn queue(&self, request: Request) -> impl Future<Output = Result<Response, SubmitError>> + Send + use<> {
-        self.send(request, RequestOrigin::Local, None)
+        self.send(request, RequestOrigin::Local, self.arrival, None)
     }
 
     pub(crate) fn send(
         &self,
         request: Request,
         origin: RequestOrigin,
+        arrival: Option<Arrival>,
         permit: Option<OwnedSemaphorePermit>,
     ) -> impl Future<Output = Result<Response, SubmitError>> + Send + use<> {
         let (reply, response) = oneshot::channel();
-        let submission = Submission { request, reply, origin, queued_at: Instant::now(), permit };
+        let submission = Submission { request, reply, origin, arrival, queued_at: Instant::now(), permit };
         let queued = self.queues.of(&submission.request).try_send(submission).map_err(queue_error);
         async move {
             queued?;
@@ -302,7 +315,7 @@ impl ControllerHandle {
             let acquire = Arc::clone(&self.admin_bytes).acquire_many_owned(bytes);
             let permit =
                 tokio::time::timeout(CONTROLLER_WAIT_TIMEOUT, acquire).await.map_err(|_| SubmitError::Busy)?.ok();
-            match self.send(request.clone(), RequestOrigin::Local, permit).await {
+            match self.send(request.clone(), RequestOrigin::Local, self.arrival, permit).await {
                 // Retrying is safe because the request was definitely not committed.
                 Err(SubmitError::NotController) if Instant::now() < deadline => sleep(RETRY_BACKOFF).await,
                 response => return response,

@@ -9,6 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use chronik_metadata::Request;
+use chronik_metadata::arrival::Arrival;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, Sleep, sleep};
 
@@ -26,6 +27,8 @@ pub(crate) struct Submission {
     pub request: Request,
     pub reply: Reply,
     pub origin: RequestOrigin,
+    /// The arrival of the client's request, if this is an administrative request.
+    pub arrival: Option<Arrival>,
     pub queued_at: Instant,
     /// The request's share of this node's limit on outstanding administrative requests.
     pub permit: Option<OwnedSemaphorePermit>,

@@ -133,11 +133,11 @@ impl ControllerLoop {
                     UrgentMessage::Shutdown => self.inbox.close(),
                 },
                 submission = self.inbox.recv(|_| true), if !is_deferring || self.inbox.is_closed() => {
-                    let Some(Submission { request, reply, origin, permit, .. }) = submission else {
+                    let Some(Submission { request, reply, origin, arrival, permit, .. }) = submission else {
                         return StateExit::Stopping;
                     };
                     let started_ms = self.env.clock.monotonic_ms();
-                    let forwarded = ForwardedRequest::Submit { epoch: Some(leader.epoch), request };
+                    let forwarded = ForwardedRequest::Submit { epoch: Some(leader.epoch), request, arrival };
                     self.forward_request(leader, forwarded, reply, origin != RequestOrigin::Local, permit);
                     self.busy_ms += self.env.clock.monotonic_ms() - started_ms;
                     self.yield_if_busy().await;
@@ -239,11 +239,14 @@ impl ControllerLoop {
     }
 
     fn handle_request(&mut self, term: &mut ActiveController, leader: LeaderInfo, submission: Submission) {
-        let Submission { request, reply, origin, queued_at, .. } = submission;
+        let Submission { request, reply, origin, arrival, queued_at, .. } = submission;
         let (lane, started_ms) = (Lane::of(&request), self.env.clock.monotonic_ms());
         // Send errors are ignored because the caller may have stopped waiting.
         if !origin.accepts_epoch(leader.epoch) {
             return drop(reply.send(Err(SubmitError::NotController)));
+        }
+        if arrival.is_some_and(|arrival| !arrival.may_forward(term.pending_image(), leader.epoch)) {
+            return drop(reply.send(Err(SubmitError::Stale)));
         }
         if lane == Lane::Admin && queued_at.elapsed() >= ADMIN_QUEUE_TIMEOUT {
             return drop(reply.send(Err(SubmitError::Busy)));

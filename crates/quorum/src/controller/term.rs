@@ -141,6 +141,11 @@ impl ActiveController {
         pending < self.limit * factor && self.bytes < MAX_PROPOSAL_BYTES * factor && !self.has_membership_change
     }
 
+    /// Returns the metadata image with all changes so far, including those that are not committed.
+    pub fn pending_image(&self) -> &Image {
+        self.controller.pending_image()
+    }
+
     /// Returns an error if `request` must not be processed now.
     fn admit(&self, request: &Request) -> Result<(), SubmitError> {
         if let Err(error) = self.controller.pending_image().check_feature_level(request) {
@@ -215,6 +220,9 @@ impl ActiveController {
                 let count = if end.is_committed { &metrics.transaction_commits } else { &metrics.transaction_aborts };
                 count.fetch_add(1, Ordering::Relaxed);
             }
+        }
+        if records.iter().any(|record| matches!(record, Record::AbortTransactions(_))) {
+            self.report_data_loss_aborts();
         }
         if !records.is_empty() {
             self.has_membership_change |= matches!(records[0], Record::QuorumMember(_));
@@ -293,7 +301,7 @@ impl ActiveController {
 
     /// Logs the transactions that `batch` has aborted without a request of their producer.
     fn log_forced_aborts(&self, batch: &Transactions, records: &[Record]) {
-        for operation in &batch.operations {
+        for (operation, _) in &batch.operations {
             let (TransactionOperation::Init(InitProducer { transactional_id, .. })
             | TransactionOperation::Abort { transactional_id, .. }) = operation
             else {
@@ -303,6 +311,20 @@ impl ActiveController {
             if records.iter().any(is_abort) && self.env.log_limiter.admit(transactional_id).is_some() {
                 tracing::info!(?transactional_id, "aborting a transaction for an administrator or a new producer");
             }
+        }
+    }
+
+    /// Logs and counts the transactions that the last entry has aborted because a partition may have lost records.
+    fn report_data_loss_aborts(&self) {
+        let image = self.pending_image();
+        for ended in image.ended_transactions_after(image.offset() - 1) {
+            self.log.metrics().transaction_data_loss_aborts.fetch_add(1, Ordering::Relaxed);
+            let Some(suppressed) = self.env.log_limiter.admit((ended.producer.id, ended.sequence)) else { continue };
+            tracing::warn!(
+                transactional_id = image.transactional_id_of(ended.producer.id).map(|state| state.id()),
+                suppressed = (suppressed > 0).then_some(suppressed),
+                "aborting a transaction, because one of its partitions may have lost records"
+            );
         }
     }
 

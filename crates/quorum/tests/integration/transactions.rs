@@ -28,7 +28,7 @@ async fn transaction_times_out_without_waking_subscribers_of_cluster_changes() {
     let handle = start_on(&env, "cluster", ControllerOptions::default()).await.expect("the controller starts");
     let cluster_images = handle.log().subscribe_cluster();
     let run = async |operation| {
-        let results = with_timeout(handle.transactions(Transactions { operations: vec![operation] })).await;
+        let results = with_timeout(handle.transactions(Transactions::new(vec![operation]))).await;
         results.expect("the controller responds").remove(0).expect("the operation succeeds")
     };
     let (transactional_id, owner) = ("x".to_owned(), "alice".to_owned());

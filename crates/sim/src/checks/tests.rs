@@ -57,6 +57,7 @@ fn register(broker_id: i32, broker_epoch: i64) -> Record {
         fenced,
         registered_ms,
         state_change_offset: 0,
+        fenced_offset: 0,
         is_controller_only: false,
     })
 }

@@ -117,7 +117,10 @@ async fn create(cx: &Context<'_>, request: CreateAclsRequest) -> CreateAclsRespo
         }
     };
     let results = match check_change(cx, &add) {
-        Ok(()) => per_item_results(count, cx.broker.controller.create_acls(CreateAcls { acls }).await),
+        Ok(()) => per_item_results(
+            count,
+            cx.broker.controller.for_client(cx.origin.arrival).create_acls(CreateAcls { acls }).await,
+        ),
         Err(error) => vec![Err(error); count],
     };
     create_response(results)
@@ -169,7 +172,10 @@ async fn delete(cx: &Context<'_>, request: DeleteAclsRequest) -> DeleteAclsRespo
         }
     };
     let results = match check_change(cx, &remove) {
-        Ok(()) => per_item_results(count, cx.broker.controller.delete_acls(DeleteAcls { filters }).await),
+        Ok(()) => per_item_results(
+            count,
+            cx.broker.controller.for_client(cx.origin.arrival).delete_acls(DeleteAcls { filters }).await,
+        ),
         Err(error) => vec![Err(error); count],
     };
     delete_response(results)

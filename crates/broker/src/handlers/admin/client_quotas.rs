@@ -179,7 +179,7 @@ async fn alter(cx: &Context<'_>, request: AlterClientQuotasRequest) -> AlterClie
         };
         duplicates.iter().map(to_error).collect()
     } else {
-        match cx.broker.controller.alter_quotas(alteration).await {
+        match cx.broker.controller.for_client(cx.origin.arrival).alter_quotas(alteration).await {
             Ok(results) => results.into_iter().map(|r| r.map_err(|e| (e.code(), e.to_string()))).collect(),
             Err(e) => {
                 let code = e.code();

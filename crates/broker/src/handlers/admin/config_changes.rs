@@ -74,7 +74,7 @@ pub(super) async fn alter_resources(
     }
     let submitted: Vec<ConfigResource> = resources.iter().map(|changes| changes.resource.clone()).collect();
     let (done, response) = oneshot::channel();
-    let controller = cx.broker.controller.clone();
+    let controller = cx.broker.controller.for_client(cx.origin.arrival);
     // A separate task holds the config change lock until the controller has responded, so the next request sees this
     // change even if the client disconnects.
     cx.broker.env.tasks.spawn_control(Box::pin(async move {

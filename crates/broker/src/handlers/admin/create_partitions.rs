@@ -53,7 +53,8 @@ async fn handle(cx: &Context<'_>, request: CreatePartitionsRequest) -> CreatePar
     });
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
     let creation = CreatePartitions { topics, validate_only: request.validate_only };
-    let mut results: Vec<_> = match cx.broker.controller.create_partitions(creation).await {
+    let mut results: Vec<_> = match cx.broker.controller.for_client(cx.origin.arrival).create_partitions(creation).await
+    {
         Ok(results) => results.into_iter().map(topic_result).collect(),
         Err(e) => {
             let code = e.code();

@@ -67,7 +67,7 @@ async fn handle(cx: &Context<'_>, request: CreateTopicsRequest) -> CreateTopicsR
     }
     let configs: HashMap<_, _> = topics.iter().map(|t| (t.name.clone(), t.configs.clone())).collect();
     let request = CreateTopics { topics, validate_only: request.validate_only, defaults };
-    match cx.broker.controller.create_topics(request).await {
+    match cx.broker.controller.for_client(cx.origin.arrival).create_topics(request).await {
         Ok(created) => results.extend(created.into_iter().map(|r| topic_result(cx, r, &configs))),
         Err(e) => {
             let code = e.code();

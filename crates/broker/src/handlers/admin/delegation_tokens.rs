@@ -107,7 +107,8 @@ async fn create_token(
         hmac_digest: hmac.digest(),
         salt_secret: env.random.uuid().into_bytes().to_vec(),
     };
-    let result = cx.broker.controller.create_delegation_token(new).await.map_err(|e| e.code())?;
+    let result =
+        cx.broker.controller.for_client(cx.origin.arrival).create_delegation_token(new).await.map_err(|e| e.code())?;
     Ok((result.map_err(|e| e.code())?, hmac))
 }
 
@@ -153,7 +154,13 @@ async fn change(
     let changed = async {
         let (period_ms, principal) = (period_ms(check_token_access(cx)?), cx.origin.principal.to_string());
         let change = ChangeDelegationToken { hmac_digest: TokenHmac(hmac.to_vec()).digest(), principal, period_ms };
-        cx.broker.controller.change_delegation_token(change).await.map_err(|e| e.code())?.map_err(|e| e.code())
+        cx.broker
+            .controller
+            .for_client(cx.origin.arrival)
+            .change_delegation_token(change)
+            .await
+            .map_err(|e| e.code())?
+            .map_err(|e| e.code())
     };
     changed.await.map_or_else(|error| (error, NO_TIMESTAMP), |expiry_ms| (ErrorCode::None, expiry_ms))
 }

@@ -101,7 +101,7 @@ async fn handle(cx: &Context<'_>, request: DeleteTopicsRequest) -> DeleteTopicsR
 /// Deletes the topics and waits until this broker has applied the change, so that it no longer serves them when the
 /// function returns.
 async fn delete(cx: &Context<'_>, topics: Vec<TopicRef>) -> Result<Vec<DeleteTopicResult>, SubmitError> {
-    let deleted = cx.broker.controller.delete_topics(DeleteTopics { topics }).await?;
+    let deleted = cx.broker.controller.for_client(cx.origin.arrival).delete_topics(DeleteTopics { topics }).await?;
     cx.broker.reconciler.wait_for(Stage::Removals).await;
     Ok(deleted)
 }

@@ -67,7 +67,7 @@ async fn handle(cx: &Context<'_>, request: ElectLeadersRequest) -> ElectLeadersR
         }
     }
     let election = ElectLeaders { unclean, partitions: (!is_for_all_partitions).then_some(partitions) };
-    let elected = match cx.broker.controller.elect_leaders(election).await {
+    let elected = match cx.broker.controller.for_client(cx.origin.arrival).elect_leaders(election).await {
         Ok(elected) => elected,
         Err(e) => return error_response(request.topic_partitions, cx.version(), e.code(), &e.to_string()),
     };

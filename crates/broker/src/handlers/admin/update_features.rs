@@ -32,7 +32,7 @@ async fn handle(cx: &Context<'_>, request: UpdateFeaturesRequest) -> UpdateFeatu
         updates: request.feature_updates.iter().map(update).collect(),
         validate_only: request.validate_only,
     };
-    match cx.broker.controller.update_features(updates).await {
+    match cx.broker.controller.for_client(cx.origin.arrival).update_features(updates).await {
         Ok(Ok(())) => {
             let names = if cx.version() < FIRST_WITHOUT_RESULTS { names } else { Vec::new() };
             UpdateFeaturesResponse::default()

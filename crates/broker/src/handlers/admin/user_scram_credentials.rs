@@ -144,6 +144,7 @@ async fn alter(cx: &Context<'_>, request: AlterUserScramCredentialsRequest) -> A
     let mut results: BTreeMap<_, _> = match cx
         .broker
         .controller
+        .for_client(cx.origin.arrival)
         .alter_scram_credentials(AlterScramCredentials { changes, salt_secret, bootstrap_only: false })
         .await
     {

@@ -46,7 +46,7 @@ impl AutoCreator {
         let request = CreateTopics { topics: vec![topic], validate_only: false, defaults };
         let mut changes =
             cx.access.map(|access| AuditedChanges::new(access, vec![(format!("TOPIC:{name}"), "auto-created".into())]));
-        let results = cx.broker.controller.create_topics(request).await.map_err(|e| {
+        let results = cx.broker.controller.for_client(cx.origin.arrival).create_topics(request).await.map_err(|e| {
             log_limited!(cx.broker.env.log_limiter, warn, name, topic = name, "failed to auto-create topic: {e}");
             self.controller_failed = true;
             ErrorCode::LeaderNotAvailable

@@ -1,5 +1,4 @@
-//! Handler for FindCoordinator (10). Any broker accepts the requests for a transactional ID, so hashing the ID like a
-//! group ID only spreads the load.
+//! Handler for FindCoordinator (10). A transactional ID is mapped to its coordinator like a group ID.
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::find_coordinator_response::Coordinator;

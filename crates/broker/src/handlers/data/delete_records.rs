@@ -13,7 +13,7 @@ use chronik_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use chronik_protocol::types::{Offset, PartitionId};
 
 use super::Context;
-use super::leadership::{Leadership, confirmed_offsets};
+use super::leadership::{Leadership, check_arrival, confirmed_offsets};
 use crate::handlers::prelude::*;
 use crate::log_limit::log_limited;
 use crate::partitions::{ListedOffsets, Partition, Partitions};
@@ -90,6 +90,7 @@ async fn delete(
         return Err(ErrorCode::PolicyViolation);
     }
     let ListedOffsets { offsets, is_current } = confirmed_offsets(cx.broker, &partition, leadership).await?;
+    check_arrival(cx, partition.key)?;
     let deletes_all = offset == HIGH_WATERMARK;
     let offset = if deletes_all { offsets.high_watermark } else { offset };
     if offset < 0 || offset > offsets.high_watermark {

@@ -15,7 +15,7 @@ use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionKey};
 use tokio::time::{Duration, timeout};
 
-use super::Services;
+use super::{Context, Services};
 use crate::partitions::{ListedOffsets, Partition, Readable};
 
 /// The maximum time to wait for a confirmation. The other partitions of the request are delayed too.
@@ -39,6 +39,15 @@ impl Leadership {
         let state = self.image.as_ref().and_then(|image| image.partition(key.topic_id, key.index));
         state.is_some_and(|state| state.leader == self.node_id && state.leader_epoch == epoch)
     }
+}
+
+/// Returns `NOT_LEADER_OR_FOLLOWER` if this broker has been fenced since a request for a replicated partition arrived.
+/// Its client may have repeated the request on another leader (decision 0066).
+pub(super) fn check_arrival(cx: &Context<'_>, key: PartitionKey) -> Result<(), ErrorCode> {
+    let image = cx.broker.controller.image();
+    let is_stale = cx.origin.arrival.precedes_fencing(&image)
+        && image.partition(key.topic_id, key.index).is_some_and(|state| state.replicas().len() > 1);
+    if is_stale { Err(ErrorCode::NotLeaderOrFollower) } else { Ok(()) }
 }
 
 /// Waits until this broker has applied every leader change that was committed before the call. Without a confirmation,

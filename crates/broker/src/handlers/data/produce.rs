@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Duration, Instant, timeout_at};
 
 use self::transaction::{PreparedTransaction, transactional_producer};
-use super::leadership::confirm_leadership;
+use super::leadership::{check_arrival, confirm_leadership};
 use super::{Context, current_leader};
 use crate::handlers::prelude::*;
 use crate::handlers::text;
@@ -272,6 +272,7 @@ async fn append_partition(
         .in_order(partitions.open(topic, index, Partitions::get_leader))
         .await
         .map_err(|e| reject(topics::deleted_topic_error(e, cx.version() >= FIRST_WITH_TOPIC_IDS), None))?;
+    check_arrival(cx, partition.key).map_err(|error| reject(error, None))?;
     if !restored.is_empty() {
         if !records.is_empty() {
             return Err(reject(ErrorCode::InvalidRequest, Some("restored batches cannot accompany records".into())));

@@ -54,7 +54,18 @@ async fn handle(cx: &Context<'_>, request: ConsumerGroupHeartbeatRequest) -> Con
     let access = cx.access.cloned();
     let may_describe = Box::new(move |name: &str| access.as_ref().is_none_or(|access| access.can_describe_topic(name)));
     let (groups, owner) = (&cx.broker.groups, cx.owner());
-    to_response(groups.consumer_heartbeat(&request.group_id, &owner, heartbeat, needs_member_id, may_describe).await)
+    to_response(
+        groups
+            .consumer_heartbeat(
+                &request.group_id,
+                cx.origin.arrival.offset,
+                &owner,
+                heartbeat,
+                needs_member_id,
+                may_describe,
+            )
+            .await,
+    )
 }
 
 fn to_response(result: Result<HeartbeatResult, ConsumerGroupError>) -> ConsumerGroupHeartbeatResponse {

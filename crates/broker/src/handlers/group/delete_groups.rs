@@ -24,7 +24,8 @@ define_api! {
 async fn handle(cx: &Context<'_>, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(request.groups_names.len());
     for group_ids in request.groups_names.chunks(DELETE_BATCH_SIZE) {
-        let deletions: Vec<_> = group_ids.iter().map(|group_id| cx.broker.groups.delete(group_id)).collect();
+        let deletions: Vec<_> =
+            group_ids.iter().map(|group_id| cx.broker.groups.delete(group_id, cx.origin.arrival.offset)).collect();
         for (group_id, deleted) in group_ids.iter().zip(deletions) {
             let result = DeletableGroupResult::default().with_group_id(group_id.clone());
             results.push(result.with_error_code(code(deleted.await)));

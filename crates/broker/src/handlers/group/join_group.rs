@@ -35,7 +35,7 @@ async fn handle(cx: &Context<'_>, request: JoinGroupRequest) -> JoinGroupRespons
     }
     let group_id = request.group_id.to_string();
     let join = to_join(cx, request);
-    to_response(cx.broker.groups.join(&group_id, &cx.owner(), join).await, version)
+    to_response(cx.broker.groups.join(&group_id, cx.origin.arrival.offset, &cx.owner(), join).await, version)
 }
 
 /// Converts the request for the coordinator. Consumes it so that a waiting member does not keep the request buffer

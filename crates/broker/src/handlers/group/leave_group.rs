@@ -26,7 +26,13 @@ async fn handle(cx: &Context<'_>, request: LeaveGroupRequest) -> LeaveGroupRespo
     }
     if cx.version() < FIRST_BATCHED {
         let member = LeavingMember { member_id: request.member_id.to_string(), ..LeavingMember::default() };
-        let result = cx.broker.groups.leave(&request.group_id, &[member]).await.pop().unwrap_or(Ok(()));
+        let result = cx
+            .broker
+            .groups
+            .leave(&request.group_id, cx.origin.arrival.offset, &[member])
+            .await
+            .pop()
+            .unwrap_or(Ok(()));
         return LeaveGroupResponse::default().with_error_code(code(result));
     }
     let leaving: Vec<LeavingMember> = request
@@ -38,7 +44,7 @@ async fn handle(cx: &Context<'_>, request: LeaveGroupRequest) -> LeaveGroupRespo
             reason: owned(member.reason).unwrap_or_default(),
         })
         .collect();
-    let results = cx.broker.groups.leave(&request.group_id, &leaving).await;
+    let results = cx.broker.groups.leave(&request.group_id, cx.origin.arrival.offset, &leaving).await;
     let members = leaving.into_iter().zip(results).map(|(member, result)| {
         MemberResponse::default()
             .with_member_id(text(member.member_id))

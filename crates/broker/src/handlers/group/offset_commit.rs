@@ -68,6 +68,7 @@ async fn handle(cx: &Context<'_>, request: OffsetCommitRequest) -> OffsetCommitR
         instance_id: request.group_instance_id.as_deref(),
         generation: request.generation_id_or_member_epoch,
         supports_epochs: cx.version() >= FIRST_WITH_MEMBER_EPOCH,
+        since: cx.origin.arrival.offset,
     };
     let (group_error, rejected) = match cx.broker.groups.commit(&cx.owner(), committer, commit).await {
         Ok(rejected) => (ErrorCode::None, rejected),

@@ -39,7 +39,7 @@ async fn handle(cx: &Context<'_>, request: OffsetDeleteRequest) -> OffsetDeleteR
             partitions.extend(indexes.filter(|index| exists(&topic.name, *index)));
         }
     }
-    let in_use = match cx.broker.groups.delete_offsets(&request.group_id, existing).await {
+    let in_use = match cx.broker.groups.delete_offsets(&request.group_id, cx.origin.arrival.offset, existing).await {
         Ok(in_use) => in_use,
         Err(error) => return OffsetDeleteResponse::default().with_error_code(error.code()),
     };

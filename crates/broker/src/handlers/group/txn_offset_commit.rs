@@ -69,6 +69,7 @@ async fn stage(cx: &Context<'_>, request: &TxnOffsetCommitRequest, commit: Commi
         instance_id: request.group_instance_id.as_deref(),
         generation: request.generation_id,
         supports_epochs: true,
+        since: cx.origin.arrival.offset,
     };
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
     let version = if cx.version() >= FIRST_WITH_IMPLICIT_ADD { TransactionVersion::V2 } else { TransactionVersion::V1 };

@@ -10,7 +10,7 @@ use crate::handlers::prelude::*;
 
 define_api! {
     AddOffsetsToTxnRequest => async handle;
-    handled_by: Controller, listeners: BrokerOnly, scheduling: Sequential, reads: Local, throttling: Always,
+    handled_by: Coordinator, listeners: BrokerOnly, scheduling: Sequential, reads: Local, throttling: Always,
     permission: "WRITE on the transactional ID and READ on the group", guard: guard,
     cost: |_, _| cost::PROPORTIONAL, audit: None,
 }

@@ -26,7 +26,7 @@ const FIRST_BATCHED: i16 = 4;
 
 define_api! {
     AddPartitionsToTxnRequest => async handle;
-    handled_by: Controller, listeners: BrokerOnly, scheduling: Sequential, reads: Local, throttling: Always,
+    handled_by: Coordinator, listeners: BrokerOnly, scheduling: Sequential, reads: Local, throttling: Always,
     permission: "WRITE on the transactional ID and the topic; from version 4, CLUSTER_ACTION on the cluster",
     guard: guard, cost: |_, _| cost::PROPORTIONAL, audit: None,
 }

@@ -13,7 +13,7 @@ const FIRST_WITH_EPOCH_BUMP: i16 = 5;
 
 define_api! {
     EndTxnRequest => async handle;
-    handled_by: Controller, listeners: BrokerOnly, scheduling: Sequential, reads: Local, throttling: Always,
+    handled_by: Coordinator, listeners: BrokerOnly, scheduling: Sequential, reads: Local, throttling: Always,
     permission: "WRITE on the transactional ID", guard: guard,
     cost: |_, _| cost::PROPORTIONAL, audit: None,
 }

@@ -1,7 +1,8 @@
 //! Handlers for the APIs of the transaction coordinator (KIP-98, KIP-664, KIP-890, decision 0052).
 //!
-//! The coordinator runs on the active controller, and any broker forwards requests to it. A broker responds only after
-//! its own metadata image has the change. These handlers share the services of the data path.
+//! The rules run on the active controller, which accepts a request only from the broker that has coordinated its
+//! transactional ID ever since it arrived (decision 0066). A broker responds only after its own metadata image has the
+//! change. These handlers share the services of the data path.
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 use chronik_metadata::error::TransactionError;
 use chronik_metadata::image::{Producer, TransactionalId};
-use chronik_metadata::request::TransactionOperation;
+use chronik_metadata::request::{Receipt, TransactionOperation};
 use chronik_protocol::error::ErrorCode;
 use chronik_quorum::ControllerHandle;
 
@@ -37,8 +38,17 @@ pub(super) async fn submit(
     operation: TransactionOperation,
     has_producer_fenced: bool,
 ) -> Result<Producer, ErrorCode> {
+    // An administrator sends an abort to a partition's leader, not to the coordinator.
+    let is_for_coordinator = !matches!(operation, TransactionOperation::Abort { .. });
+    let receipt =
+        is_for_coordinator.then_some(Receipt { arrival: cx.origin.arrival, sent_after: cx.origin.sent_after });
     let result = if cx.broker.controller.image().supports_transactions() {
-        cx.broker.partitions.transactions.submit(operation).await.map_err(|_| ErrorCode::CoordinatorNotAvailable)?
+        cx.broker
+            .partitions
+            .transactions
+            .submit(operation, receipt)
+            .await
+            .map_err(|_| ErrorCode::CoordinatorNotAvailable)?
     } else {
         Err(TransactionError::Unsupported)
     };

@@ -39,7 +39,9 @@ define_api! {
 
 async fn handle(cx: &Context<'_>, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
     // A stale image could make a transaction that is open or committed look like a hanging one.
-    if cx.broker.controller.catch_up().await.is_err() {
+    if cx.broker.controller.catch_up().await.is_err()
+        || cx.origin.arrival.precedes_fencing(&cx.broker.controller.image())
+    {
         return uniform_response(&request, UNAVAILABLE);
     }
     let mut response = uniform_response(&request, ErrorCode::InvalidRequest);

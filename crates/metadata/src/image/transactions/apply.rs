@@ -201,6 +201,7 @@ impl Image {
                 is_committed: r.is_committed,
                 is_first_in_epoch: state.last.is_none_or(|last| last.producer != producer.into()),
                 started_ms,
+                ended_offset: self.offset.0,
             });
             state.sequence = state.sequence.wrapping_add(1) & i32::MAX;
             state.updated_ms = r.ended_ms.max(started_ms);

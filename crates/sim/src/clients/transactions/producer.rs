@@ -1,8 +1,8 @@
 //! A transactional producer that commits, aborts, times out, restarts and acts as a zombie.
 //!
 //! After a failure, the producer calls InitProducerId, which ends its transaction, and learns the outcome from its
-//! group's committed offset. In version 1 it retries only Produce, because a delayed copy of another request could
-//! affect the next transaction. In version 2 it retries every request, and also sends earlier requests again.
+//! group's committed offset. In version 1 it retries only Produce and EndTxn, because a delayed copy of another request
+//! could extend the next transaction. In version 2 it retries every request, and also sends earlier requests again.
 
 use std::time::Duration;
 
@@ -12,12 +12,13 @@ use chronik_protocol::error::{self, ErrorCode};
 use tokio::time::sleep;
 
 use super::requests::{Call, Reply, Sender, Step};
-use super::{PARTITIONS, newest_image};
+use super::{IDS, PARTITIONS, newest_image};
 use crate::checks::transactions::{ACCOUNTS, Posting};
 use crate::clients::{RETRY_BACKOFF, RunContext};
 use crate::sim_env::wall_ms;
+use crate::simulation::TICK_MS;
 
-const MAX_ATTEMPTS: usize = 5;
+const MAX_ATTEMPTS: usize = 8;
 /// The number of recent requests that a version 2 producer may send again.
 const MAX_RECENT_CALLS: usize = 6;
 /// A transaction timeout in milliseconds that a stalled producer exceeds.
@@ -107,6 +108,7 @@ impl TransferProducer {
     /// Gets a new epoch and learns the outcome of the last transfer. A producer that `resumes` sends its current epoch
     /// (KIP-360). Returns without an epoch if the run ends before the feature level includes transactions.
     pub(super) async fn initialize(&mut self, resumes: bool) {
+        self.set_coordinator_paused(false).await;
         let mut expected = if resumes { self.producer } else { Producer::NONE };
         let producer = loop {
             let step = Step::Init { timeout_ms: self.timeout_ms };
@@ -161,10 +163,27 @@ impl TransferProducer {
         }
         let pause_ms = if ending < 3 { 3 * SHORT_TIMEOUT_MS as u64 / 2 } else { self.run.below(100) };
         sleep(Duration::from_millis(pause_ms)).await;
+        if self.timeout_ms == LONG_TIMEOUT_MS && self.run.below(2) == 0 {
+            self.set_coordinator_paused(true).await;
+        }
         match ending {
             3 => None,
             4..8 => self.end(number, false).await,
             _ => self.end(number, true).await,
+        }
+    }
+
+    /// Pauses or resumes the coordinator of the first producer, if the plan allows it. An EndTxn then stays in the
+    /// coordinator's socket until the middle of the next transfer.
+    async fn set_coordinator_paused(&self, is_paused: bool) {
+        if self.sender.id != IDS[0] || !self.run.plan.pauses_coordinators() {
+            return;
+        }
+        let coordinator = newest_image(&self.run).coordinator_of(self.sender.id);
+        let target = coordinator.filter(|_| is_paused).map(|id| id.0 as usize - 1);
+        let previous = std::mem::replace(&mut self.run.history.lock().paused_coordinator, target);
+        if previous != target {
+            sleep(Duration::from_millis(TICK_MS + self.run.below(300))).await;
         }
     }
 
@@ -197,6 +216,7 @@ impl TransferProducer {
     async fn write_all(&mut self, number: usize, accounts: [usize; 2]) -> Option<()> {
         for account in accounts {
             self.write(number, account).await?;
+            self.set_coordinator_paused(false).await;
         }
         if !self.sender.is_v2 {
             self.request(self.call(number, Step::AddGroup)).await?;
@@ -254,7 +274,7 @@ impl TransferProducer {
             self.recent.insert(0, call.clone());
             self.recent.truncate(MAX_RECENT_CALLS);
         }
-        let may_retry = self.sender.is_v2 || matches!(call.step, Step::Produce(_));
+        let may_retry = self.sender.is_v2 || matches!(call.step, Step::Produce(_) | Step::End { .. });
         let attempts = if may_retry { MAX_ATTEMPTS } else { 1 };
         for _ in 0..attempts {
             match self.send(&call).await {

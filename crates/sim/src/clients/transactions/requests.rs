@@ -9,8 +9,8 @@ use chronik_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use chronik_protocol::messages::{
-    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, GroupId, InitProducerIdRequest,
-    OffsetFetchRequest, ProduceRequest, TransactionalId, TxnOffsetCommitRequest,
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, ApiVersionsRequest, EndTxnRequest, GroupId,
+    InitProducerIdRequest, OffsetFetchRequest, ProduceRequest, TransactionalId, TxnOffsetCommitRequest,
 };
 use chronik_protocol::{StrBytes, error};
 
@@ -60,7 +60,6 @@ pub(super) struct Sender {
     /// The clients for the leaders of the two partitions.
     leaders: [Client; 2],
     group_coordinator: Client,
-    /// A client of any broker, because every broker forwards transaction requests to the controller.
     coordinator: Client,
 }
 
@@ -86,7 +85,9 @@ impl Sender {
             }
             _ => {
                 if self.coordinator.connection.is_none() || self.coordinator.run.below(8) == 0 {
-                    self.coordinator.use_random_broker();
+                    self.coordinator.use_coordinator(self.id).await;
+                    // Like a real client, the producer sends nothing else until the broker has responded to this.
+                    self.coordinator.call(&ApiVersionsRequest::default(), 0).await?;
                 }
                 &mut self.coordinator
             }

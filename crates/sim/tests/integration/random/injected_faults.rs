@@ -39,6 +39,7 @@ fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
         Fault::NoMetadataReserve => (plan.finale == Some(Finale::AllDisksFull), &["L3"]),
         Fault::LocalClockTrusted => (plan.nodes > 2 && plan.kinds.contains(&FaultKind::WrongClock), &["D", "G1"]),
         Fault::LateEndTxnAccepted | Fault::StaleMarkerAccepted => (has(Workload::Transactions), &["T"]),
+        Fault::StaleCoordinatorAccepted => (plan.pauses_coordinators(), &["T"]),
         Fault::StableOffsetPassesOpenTransaction => (has(Workload::Transactions), &["T1", "T2"]),
         Fault::AbortedReadAfterLeaderChange => (plan.nodes > 1 && has(Workload::Transactions), &["T1", "T2"]),
         Fault::LossyVoterVotes => (corrupts || plan.kinds.contains(&FaultKind::Restore), &["M", "G1"]),

@@ -28,7 +28,7 @@ async fn use_up_epochs(brokers: &Brokers) -> Producer {
     let mut producer = Producer::NONE;
     while producer.epoch < LAST_EPOCH - 1 {
         let operations = vec![init.clone(); (LAST_EPOCH - 1 - producer.epoch).min(1_000) as usize];
-        let results = controller.transactions(Transactions { operations }).await.expect("the controller is active");
+        let results = controller.transactions(Transactions::new(operations)).await.expect("the controller is active");
         producer = results.into_iter().flatten().next_back().expect("an operation should succeed");
     }
     producer

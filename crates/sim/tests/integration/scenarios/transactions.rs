@@ -3,6 +3,7 @@
 
 use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule};
 use chronik_metadata::Image;
+use chronik_protocol::StrBytes;
 use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::error::ErrorCode;
@@ -14,7 +15,7 @@ use chronik_protocol::messages::txn_offset_commit_request::{
 use chronik_protocol::messages::{
     EndTxnRequest, GroupId, OffsetFetchRequest, TopicName, TransactionalId, TxnOffsetCommitRequest,
 };
-use chronik_sim::cluster::{Options, name};
+use chronik_sim::cluster::{Options, name, node_id};
 use chronik_sim::files::{read_files, write_files};
 use chronik_sim::script::{Brokers, simulate};
 use tokio::time::{Duration, sleep};
@@ -27,7 +28,7 @@ use crate::scenarios::three_nodes::{
 const OK: i16 = 0;
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
-/// A producer that uses transaction version 2 and sends all requests to one broker.
+/// A producer that uses transaction version 2 and sends all requests to one broker, which coordinates its ID.
 struct Producer {
     client: Client,
     transactional_id: TransactionalId,
@@ -37,10 +38,13 @@ struct Producer {
 }
 
 impl Producer {
-    async fn new(brokers: &Brokers, node: usize, transactional_id: &'static str, timeout_ms: i32) -> Self {
+    async fn new(brokers: &Brokers, node: usize, prefix: &str, timeout_ms: i32) -> Self {
         until(brokers, node, "transactions are enabled", Image::supports_transactions).await;
         let mut client = Client::new(brokers.connect(node).await);
-        let transactional_id = TransactionalId(transactional_id.into());
+        let keys = (0..100).map(|number| StrBytes::from_string(format!("{prefix}-{number}")));
+        let find = FindCoordinatorRequest::default().with_key_type(1).with_coordinator_keys(keys.collect());
+        let found = client.call(&find, 4).await.coordinators.into_iter().find(|found| found.node_id == node_id(node));
+        let transactional_id = TransactionalId(found.expect("the node should coordinate one of the IDs").key);
         let request = init_producer_id().with_transactional_id(Some(transactional_id.clone()));
         let response = client.call(&request.with_transaction_timeout_ms(timeout_ms), 5).await;
         assert_eq!(response.error_code, OK);
@@ -231,7 +235,12 @@ fn stalled_marker_does_not_delay_the_timeout_of_another_transaction() {
         cut(&brokers, leader, follower).await;
         stalled.end(false).await;
 
-        let awaits = |image: &Image, id| image.transactional_id(id).is_some_and(|state| state.awaits_markers());
+        let awaits = |image: &Image, id| {
+            image
+                .transactional_ids()
+                .find(|state| state.id().starts_with(id))
+                .is_some_and(|state| state.awaits_markers())
+        };
         assert!(read_committed(&brokers, leader, "u", 2).await.is_empty());
         let only_first_waits = |image: &Image| awaits(image, "first") && !awaits(image, "second");
         until(&brokers, controller, "only the stalled transaction awaits a marker", only_first_waits).await;

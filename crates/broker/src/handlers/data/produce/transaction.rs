@@ -77,7 +77,7 @@ pub(super) async fn prepare(cx: &Context<'_>, image: &Image, request: &ProduceRe
             let partitions = keys.iter().map(|key| (key.topic_id, key.index)).collect();
             let transactional_id = transactional_id.to_owned();
             let add = TransactionOperation::AddPartitions { transactional_id, producer, partitions };
-            failure = match client.submit(add).await {
+            failure = match client.submit(add, None).await {
                 Ok(added) => added.err().map(Failure::Rejected),
                 Err(_) => Some(Failure::Unavailable),
             };
