@@ -11,7 +11,7 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
-from system.clients.transactions import transactional_producer
+from system.clients.transactions import timeouts, transactional_producer
 from system.harness.cluster import FAST_RECONNECT, results
 from system.harness.process import JAVA_TIMEOUT_S, TIMEOUT_S, Program, wait_until
 from system.harness.workers import assert_none
@@ -90,7 +90,7 @@ class Bank(contextlib.ExitStack):
     def __init__(self, servers: Sequence[str], prefix: str, commands: Mapping[str, list[str]], work: Path, rate: int):
         super().__init__()
         self.bootstrap, self.replicas, self.ledger = ",".join(servers), len(servers), f"{prefix}-ledger"
-        self.config: dict = FAST_RECONNECT | {"bootstrap.servers": self.bootstrap}
+        self.config: dict = FAST_RECONNECT | timeouts() | {"bootstrap.servers": self.bootstrap}
         self.tellers = []
         for client, command in commands.items():
             name = f"{prefix}-{client}"

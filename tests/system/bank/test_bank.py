@@ -1,6 +1,8 @@
 """Books transfers with three transactional clients while nodes are killed, paused and isolated."""
 
+import contextlib
 import random
+import shutil
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -92,6 +94,43 @@ def test_total_is_conserved_through_random_faults(faults: Faults, option) -> Non
     while faults.bank.sent < option("transfers", 1_000_000):
         faults.inject(faults.rng.choice(faults.all))
     print(faults.bank.verify())
+
+
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize(
+    ("client", "pauses"),
+    [("java-3.9", 1), *(pytest.param(name, 8, marks=pytest.mark.long) for name in ("confluent", "java-3.9", "java"))],
+)
+def test_total_is_conserved_through_coordinator_pauses(
+    client, pauses, start_cluster, programs, work, monkeypatch
+) -> None:
+    """The coordinator resumes with an abort in its socket after the teller has continued on another broker."""
+    commands = {client: programs.command(client)}
+    cluster = start_cluster(3, SETTINGS)
+    # librdkafka can hang if its group's coordinator is fenced, and a restart would fence the stale request.
+    coordinator = cluster.others(cluster[cluster[1].find_coordinator(f"bank-{client}")])[-1]
+    monkeypatch.setenv("TRANSACTIONAL_ID", coordinator.coordinated_group())
+    monkeypatch.setenv("REQUEST_TIMEOUT_MS", "3000")
+    monkeypatch.setenv("GATES", str(work))
+
+    @contextlib.contextmanager
+    def teller_about_to(action: str) -> Iterator[None]:
+        (work / action).mkdir()
+        bank.run_until(f"the teller is about to {action}", (work / action / "reached").exists)
+        yield
+        shutil.rmtree((work / action).rename(work / "opened"))
+
+    with Bank([node.bootstrap for node in cluster], "bank", commands, work, rate=100) as bank:
+        bank.open()
+        for _ in range(pauses):
+            bank.wait_for_progress()
+            with teller_about_to("abort"):
+                coordinator.suspend()
+            with teller_about_to("commit"):
+                coordinator.resume()
+                bank.run_until("all brokers are unfenced", cluster.is_formed)
+        bank.wait_for_progress()
+        print(bank.verify())
 
 
 def entries(number: int) -> list[tuple[int, bytes]]:

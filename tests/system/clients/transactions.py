@@ -3,7 +3,10 @@
 import contextlib
 import faulthandler
 import itertools
+import os
 import sys
+import time
+from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
@@ -13,8 +16,17 @@ MAX_TRANSFERS = 500
 POLL_TIMEOUT_S = 0.1
 
 
+def timeouts() -> dict:
+    """Returns the settings with which a client leaves a paused broker early, if `REQUEST_TIMEOUT_MS` is set."""
+    if timeout_ms := os.environ.get("REQUEST_TIMEOUT_MS"):
+        refresh = {"topic.metadata.refresh.interval.ms": 500, "metadata.max.age.ms": 900_000}
+        return {"socket.timeout.ms": timeout_ms, "socket.connection.setup.timeout.ms": timeout_ms, **refresh}
+    return {}
+
+
 def transactional_producer(bootstrap: str, transactional_id: str) -> Producer:
-    return Producer({"bootstrap.servers": bootstrap, "transactional.id": transactional_id})
+    transactional_id = os.environ.get("TRANSACTIONAL_ID", transactional_id)
+    return Producer({"bootstrap.servers": bootstrap, "transactional.id": transactional_id} | timeouts())
 
 
 def send(producer: Producer, topic: str, value: str) -> None:
@@ -59,12 +71,20 @@ def run_commands(bootstrap: str, transactional_id: str) -> None:
             print("error", error, error.__cause__, flush=True)
 
 
+def wait_at_gate(name: str) -> None:
+    """If the directory `$GATES/name` exists, creates `reached` in it and waits until the test removes that."""
+    if (gates := os.environ.get("GATES")) and (gate := Path(gates, name, "reached")).parent.exists():
+        gate.touch()
+        while gate.exists():
+            time.sleep(0.01)
+
+
 def run_teller(bootstrap: str, name: str, ledger: str) -> None:
     """Books transfers until the process is killed or a call raises."""
     producer = transactional_producer(bootstrap, name)
     producer.init_transactions()
     group = {"group.id": name, "group.instance.id": name, "auto.offset.reset": "earliest"}
-    consumer = Consumer({"bootstrap.servers": bootstrap, "enable.auto.commit": False} | group)
+    consumer = Consumer({"bootstrap.servers": bootstrap, "enable.auto.commit": False} | group | timeouts())
     consumer.subscribe([name])
 
     def book(transfers: list) -> None:
@@ -89,6 +109,8 @@ def run_teller(bootstrap: str, name: str, ledger: str) -> None:
         if count % ABORT_EVERY == 0:
             book(transfers)
             producer.flush()
+            wait_at_gate("abort")
             producer.abort_transaction()
         book(transfers)
+        wait_at_gate("commit")
         producer.commit_transaction()

@@ -186,6 +186,11 @@ class Node(Process, Endpoint):
 
         return self.cluster.wait_until(f"{self.name} coordinates a group", find)
 
+    def find_coordinator(self, key: str) -> int:
+        """Returns the node ID of the coordinator of a group or a transactional ID, according to this node."""
+        request = FindCoordinatorRequest[4](key_type=1, coordinator_keys=[key])
+        return self.request(request, TIMEOUT_S).coordinators[0].node_id
+
     def suspend(self) -> None:
         """Sends SIGSTOP and waits until all of the node's threads have stopped."""
         os.kill(self.pid, signal.SIGSTOP)

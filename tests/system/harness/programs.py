@@ -111,8 +111,8 @@ class Programs:
                 require("node")
                 main = self._build(name, [SOURCES / name], self._install_kafkajs) / "main.js"
                 return ["env", "KAFKAJS_NO_PARTITIONER_WARNING=1", "node", str(main)]
-            case "java":
-                classes = self._build(name, [SOURCES / name], self._compile_java)
+            case "java" | "java-3.9":
+                classes = self._build("java", [SOURCES / "java"], self._compile_java)
                 return ["java", "-Xmx512m", "-Dfile.encoding=UTF-8", "-cp", f"{classes}:{self.jars(name)}/*", "Main"]
             case "franz-go":
                 return [str(self.go_build(SOURCES / name))]
@@ -122,7 +122,7 @@ class Programs:
         raise ValueError(f"unknown client {name}: expected one of {', '.join(CLIENTS)}")
 
     def jars(self, name: str) -> Path:
-        """Returns the directory that contains the jars of "kafka-tools", "java", "apps" or "apps/flink"."""
+        """Returns the directory that contains the jars of "kafka-tools", "java", "java-3.9", "apps" or "apps/flink"."""
         require("java")
         pom = (TESTS if name.startswith("apps") else SOURCES) / name / "pom.xml"
 

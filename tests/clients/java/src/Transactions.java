@@ -1,12 +1,15 @@
 import java.io.BufferedReader;
+import java.io.File;
 import java.io.InputStreamReader;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.locks.LockSupport;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
@@ -17,6 +20,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
 final class Transactions {
     private static final int ABORT_EVERY = 5;
     private static final Duration POLL_TIMEOUT = Duration.ofMillis(100);
+    private static final String REQUEST_TIMEOUT_MS = System.getenv().getOrDefault("REQUEST_TIMEOUT_MS", "30000");
 
     private final String bootstrap;
     private final String id;
@@ -25,7 +29,10 @@ final class Transactions {
     Transactions(String bootstrap, String id) {
         this.bootstrap = bootstrap;
         this.id = id;
-        Map<String, Object> settings = Map.of("bootstrap.servers", bootstrap, "transactional.id", id);
+        Map<String, Object> settings = Map.of(
+                "bootstrap.servers", bootstrap,
+                "transactional.id", System.getenv().getOrDefault("TRANSACTIONAL_ID", id),
+                "request.timeout.ms", REQUEST_TIMEOUT_MS);
         producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer());
     }
 
@@ -69,6 +76,7 @@ final class Transactions {
     private KafkaConsumer<String, String> consumer(Map<String, Object> extra) {
         Map<String, Object> settings = new HashMap<>(extra);
         settings.put("bootstrap.servers", bootstrap);
+        settings.put("request.timeout.ms", REQUEST_TIMEOUT_MS);
         settings.put("auto.offset.reset", "earliest");
         settings.put("enable.auto.commit", false);
         return new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
@@ -87,10 +95,22 @@ final class Transactions {
             if (count % ABORT_EVERY == 0) {
                 book(consumer, transfers, ledger);
                 producer.flush();
+                waitAtGate("abort");
                 producer.abortTransaction();
             }
             book(consumer, transfers, ledger);
+            waitAtGate("commit");
             producer.commitTransaction();
+        }
+    }
+
+    /** If the directory $GATES/name exists, creates "reached" in it and waits until the test removes that. */
+    private static void waitAtGate(String name) {
+        String gates = System.getenv("GATES");
+        File gate = new File(gates, name + "/reached");
+        boolean isCreated = gates != null && gate.mkdir();
+        while (isCreated && gate.exists()) {
+            LockSupport.parkNanos(10_000_000);
         }
     }
 
@@ -98,13 +118,15 @@ final class Transactions {
     private void book(
             KafkaConsumer<String, String> consumer, ConsumerRecords<String, String> transfers, String ledger) {
         producer.beginTransaction();
+        Map<TopicPartition, OffsetAndMetadata> offsets = new HashMap<>();
         for (var transfer : transfers) {
+            offsets.put(new TopicPartition(id, transfer.partition()), new OffsetAndMetadata(transfer.offset() + 1));
             String[] words = transfer.value().split(" ");
             for (String topic : List.of(ledger, id + "-journal")) {
                 producer.send(new ProducerRecord<>(topic, words[1], words[0] + " -" + words[3]));
                 producer.send(new ProducerRecord<>(topic, words[2], words[0] + " " + words[3]));
             }
         }
-        producer.sendOffsetsToTransaction(transfers.nextOffsets(), consumer.groupMetadata());
+        producer.sendOffsetsToTransaction(offsets, consumer.groupMetadata());
     }
 }
