@@ -18,7 +18,7 @@ use chronik_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, DescribeGroupsRequest,
     FetchRequest, GroupId, HeartbeatRequest, OffsetDeleteRequest, OffsetFetchRequest, TopicName as WireTopicName,
 };
-use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 use chronik_protocol::{StrBytes, Uuid};
 use chronik_quorum::ControllerHandle;
 
