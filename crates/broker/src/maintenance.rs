@@ -76,6 +76,7 @@ fn check_disk(broker: &MaintenanceContext) {
     if is_in_place && !dir.has_failed() {
         broker.disk.replenish();
         broker.partitions.mark_page_cache();
+        dir.journal().set_max_bytes(broker.disk.max_journal_bytes());
     }
     if broker.disk.is_using_reserve() {
         // Whatever space is free belongs to the reserve.

@@ -77,6 +77,12 @@ faults! {
     StableOffsetPassesOpenTransaction,
     /// A Fetch response omits the aborted transactions that began in an earlier leader epoch.
     AbortedReadAfterLeaderChange,
+    /// A replica that has lost a part of its journal counts as merely crashed, so it can be elected after a timeout.
+    JournalLossUnnoticed,
+    /// A start after a crash deletes the journal without restoring its batches.
+    ReplaySkipped,
+    /// The journal keeps the entries of truncated records and of deleted logs.
+    RevocationSkipped,
     /// A commit of the journal omits its fsync, so records are acknowledged before they are durable.
     AcknowledgedBeforeSynced,
 }

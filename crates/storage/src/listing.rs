@@ -7,6 +7,7 @@ use chronik_protocol::types::Offset;
 
 use crate::corruption::{self, CorruptRange};
 use crate::error::OpenError;
+use crate::hints::Hint;
 use crate::names;
 use crate::replace;
 use crate::reset;
@@ -43,6 +44,7 @@ pub(crate) struct Listing {
     pub lost: Vec<Offset>,
     /// Whether the directory has a `damaged-ranges` file, which lists the corrupt or missing parts of the log.
     pub has_corrupt_ranges: bool,
+    pub hints: Vec<Hint>,
 }
 
 impl Listing {
@@ -76,6 +78,8 @@ impl Listing {
                 listing.time_indexes.push(base_offset);
             } else if let Some(base_offset) = offset(".txnindex") {
                 listing.transaction_indexes.push(base_offset);
+            } else if let Some(hint) = Hint::parse(&entry.name) {
+                listing.hints.push(hint);
             } else if entry.name == corruption::FILE_NAME {
                 listing.has_corrupt_ranges = true;
             } else if let Some(base_offset) = offset(".log.swap") {

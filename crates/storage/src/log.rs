@@ -71,6 +71,7 @@ pub struct Log {
     pub(crate) snapshots: Vec<Offset>,
     pub(crate) unsynced: PendingWrites,
     pub(crate) journaled: Option<Box<JournaledBatches>>,
+    pub(crate) is_suspect: bool,
 }
 
 /// Compile-time check that an idle log with one segment uses less than 1 KiB, excluding paths and producer state.
@@ -141,6 +142,7 @@ impl Log {
             snapshots: opened.snapshots,
             unsynced: PendingWrites::default(),
             journaled: None,
+            is_suspect: opened.is_suspect,
         };
         log.publish_epochs();
         log.load_transactions(opened.aborts)

@@ -50,7 +50,9 @@ pub(crate) fn prepare_replica(
     partition_metadata::write(disk, &shared.dir, topic_id)?;
     shared.dir.parent().map_or(Ok(()), |parent| disk.sync_dir(parent))?;
     reset::start_at(shared, start)?;
-    *listing = Some(Listing { segments: vec![SegmentFile { base_offset: start, len: 0 }], ..Listing::default() });
+    let hints = listing.take().unwrap_or_default().hints;
+    *listing =
+        Some(Listing { segments: vec![SegmentFile { base_offset: start, len: 0 }], hints, ..Listing::default() });
     Ok(())
 }
 

@@ -28,6 +28,9 @@ pub struct LogOptions {
     pub producer_id_expiration_ms: i64,
     /// Whether small batches are copied to the journal, if the log has one. It is set for `flush.mode=sync`.
     pub uses_journal: bool,
+    /// Whether this is a partition whose records are durable when they are acknowledged. If a crash and corruption have
+    /// destroyed recent ones, recovery marks a replica as suspect, and makes the only copy skip their offsets.
+    pub is_acknowledged_durably: bool,
     /// The partition's latest leader epoch at the time the log is opened. Recovery uses it to distinguish a corrupt
     /// epoch in the last batch from the start of a new epoch.
     pub max_leader_epoch: LeaderEpoch,
@@ -62,6 +65,7 @@ impl Default for LogOptions {
             delete: true,
             producer_id_expiration_ms: 24 * 3600 * 1000,
             uses_journal: true,
+            is_acknowledged_durably: false,
             max_leader_epoch: LeaderEpoch::MAX,
             replica: None,
         }

@@ -5,7 +5,12 @@
 //! stays in place, is recorded, and is never served. An invalid batch at or above it is a torn tail, and the log is
 //! truncated there. If the tail contains valid batches, it is saved to separate files first. An interrupted recovery
 //! can safely be repeated.
+//!
+//! The replay of the journal raises the durable offset of a log's only copy with a [`Hint`]. A replica that ends below
+//! that offset is marked as suspect instead, because a gap in its log would block its followers if it had to lead.
 
+use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -17,6 +22,7 @@ use crate::checkpoint::CheckpointError;
 use crate::corruption::{self, CorruptRange, StoredRanges};
 use crate::epochs::EpochCache;
 use crate::error::OpenError;
+use crate::hints::Hint;
 use crate::listing::{Listing, SegmentFile};
 use crate::lost_files;
 use crate::names;
@@ -53,6 +59,11 @@ pub struct RecoveryReport {
     /// Whether the first segments of the log were lost, so that the log now starts after them. A replica of a
     /// replicated partition reports such a loss as a missing range instead.
     pub lost_start: bool,
+    /// The recent offsets whose records the only copy of a log has lost. Consumers skip them, unless they are also in
+    /// `corrupt_ranges`.
+    pub lost_offsets: Vec<Range<Offset>>,
+    /// The offsets that the only copy of a log skips because a lost part of the journal may have contained them.
+    pub hidden_offsets: Option<Range<Offset>>,
 }
 
 /// The state of a log after recovery.
@@ -72,6 +83,7 @@ pub(crate) struct RecoveredLog {
     pub snapshots: Vec<Offset>,
     /// Whether the partition directory and its `partition.metadata` file exist.
     pub dir_exists: bool,
+    pub is_suspect: bool,
 }
 
 pub(crate) struct Recoverer<'a> {
@@ -113,6 +125,9 @@ pub(crate) fn recover(
         Some(listing) => check_topic_id(shared, topic_id, options, listing)?,
         None => false,
     };
+    if let Some(listing) = listing.as_ref().filter(|listing| listing.segments.is_empty()) {
+        checkpointed.recovery_point = checkpointed.recovery_point.max(listing.hinted_offset());
+    }
     if let Some(replica) = options.replica {
         let start = sanitize(replica.log_start_offset);
         lost_files::prepare_replica(shared, topic_id, start, &mut checkpointed, &mut listing)
@@ -136,8 +151,13 @@ pub(crate) fn recover(
         aborts: RecoveredAborts::default(),
         report: RecoveryReport::default(),
     };
-    let opened = recoverer.run()?;
-    Ok((opened, recoverer.report))
+    if let Some(opened) = recoverer.run()? {
+        return Ok((opened, recoverer.report));
+    }
+    // These options keep the second pass from replacing anything, so there is no third one.
+    let options = LogOptions { is_acknowledged_durably: false, ..options.clone() };
+    let (opened, report) = recover(shared, topic_id, &options, checkpointed, LastShutdown::Unclean, now_ms)?;
+    Ok((opened, RecoveryReport { corrupt_ranges: report.corrupt_ranges, ..recoverer.report }))
 }
 
 /// Verifies that the directory belongs to `topic_id`, and rewrites `partition.metadata` if it is missing or corrupt.
@@ -203,6 +223,7 @@ fn empty_log(
         corrupt_ranges: Vec::new(),
         snapshots: Vec::new(),
         dir_exists,
+        is_suspect: false,
     };
     (
         opened,
@@ -220,7 +241,15 @@ impl Recoverer<'_> {
         self.shared.files.disk()
     }
 
-    fn run(&mut self) -> Result<RecoveredLog, OpenError> {
+    /// Returns the offset below which the segment files are known to have been flushed.
+    pub fn flushed_offset(&self) -> Offset {
+        // The file name alone proves that the log is durable below the snapshot's offset, even if the contents are
+        // corrupt, because a producer snapshot is renamed into place only after the log is flushed.
+        self.checkpointed.recovery_point.max(self.listing.snapshots.last().copied().unwrap_or(Offset(0)))
+    }
+
+    /// Returns `None` if lost records were replaced with empty batches, after which recovery must start again.
+    fn run(&mut self) -> Result<Option<RecoveredLog>, OpenError> {
         let recorded = match self
             .listing
             .has_corrupt_ranges
@@ -234,10 +263,8 @@ impl Recoverer<'_> {
         let ranges_known = recorded.is_some();
         self.corrupt_ranges =
             recorded.iter().flatten().filter(|range| self.listing.contains_range(range)).copied().collect();
-        // The file name alone proves that the log is durable below the snapshot's offset, even if the contents are
-        // corrupt, because a producer snapshot is renamed into place only after the log is flushed.
-        self.durable_offset =
-            self.checkpointed.recovery_point.max(self.listing.snapshots.last().copied().unwrap_or(Offset(0)));
+        let hinted_offset = if self.is_only_copy() { self.listing.hinted_offset() } else { Offset(0) };
+        self.durable_offset = self.flushed_offset().max(hinted_offset);
         self.discard_partial_repairs()?;
         match self.options.replica {
             Some(replica) => self.find_lost_records(replica)?,
@@ -264,6 +291,7 @@ impl Recoverer<'_> {
         for &(at, len) in &walk.trimmed {
             self.listing.segments[at].len = len;
         }
+        self.mark_if_suspect(&walk).map_err(OpenError::io(&self.shared.dir))?;
         if let Some(torn) = walk.torn {
             torn_tail::truncate(self, torn, walk.end)?;
         }
@@ -285,7 +313,31 @@ impl Recoverer<'_> {
             corruption::write(self.disk(), dir, &self.corrupt_ranges).map_err(OpenError::io(dir))?;
         }
         recovery_flush::make_durable(self, &walk, full_walk, epochs.as_ref())?;
-        Ok(self.build_log(walk, log_start))
+        let dir = &self.shared.dir;
+        let has_skipped = self.is_only_copy() && self.skip_lost_records(&walk).map_err(OpenError::io(dir))?;
+        self.remove_used_hints().map_err(OpenError::io(dir))?;
+        Ok((!has_skipped).then(|| self.build_log(walk, log_start)))
+    }
+
+    /// Records any sign of recently lost records, before recovery removes it.
+    fn mark_if_suspect(&mut self, walk: &Walk) -> io::Result<()> {
+        let flushed = self.flushed_offset();
+        let is_suspect = self.listing.hidden_offsets().is_some()
+            || walk.torn.is_some_and(|torn| torn.is_corrupt)
+            || walk.end.max(flushed) < self.listing.hinted_offset()
+            || walk.corrupt_ranges.iter().any(|range| range.from_offset >= flushed);
+        if is_suspect && self.options.is_acknowledged_durably && !self.listing.hints.contains(&Hint::SUSPECT) {
+            Hint::SUSPECT.write(self.disk(), &self.shared.dir)?;
+            self.disk().sync_dir(&self.shared.dir)?;
+            self.listing.hints.push(Hint::SUSPECT);
+        }
+        Ok(())
+    }
+
+    /// A crash may undo the removal. That is harmless, because a truncation flushes the directory first.
+    fn remove_used_hints(&self) -> io::Result<()> {
+        let mut used = self.listing.hints.iter().filter(|hint| **hint != Hint::SUSPECT);
+        used.try_for_each(|hint| hint.remove(self.disk(), &self.shared.dir))
     }
 
     /// Merges the sorted ranges that are missing from the end of the same segment file. A repair appends to that file,
@@ -435,6 +487,7 @@ impl Recoverer<'_> {
             corrupt_ranges: std::mem::take(&mut self.corrupt_ranges),
             snapshots: std::mem::take(&mut self.listing.snapshots),
             dir_exists: true,
+            is_suspect: self.listing.hints.contains(&Hint::SUSPECT),
         }
     }
 

@@ -13,6 +13,7 @@ use chronik_protocol::types::Offset;
 
 use crate::epochs::{self, EpochCache};
 use crate::error::ChangeError;
+use crate::hints::Hint;
 use crate::listing::Listing;
 use crate::log::Log;
 use crate::producers::ProducerStates;
@@ -115,8 +116,8 @@ fn begin_path(shared: &Shared, offset: Offset) -> PathBuf {
     shared.dir.join(names::log(offset) + names::BEGIN)
 }
 
-/// Returns the names of the files to delete when the log is emptied. Excludes the copies of torn tails that recovery
-/// saved (`.cut-*`) and the new, empty segment (`.begin`).
+/// Returns the names of the files to delete when the log is emptied. Excludes saved records (`.cut-*`), hints
+/// and the new, empty segment (`.begin`).
 fn log_file_names(shared: &Shared) -> io::Result<Vec<String>> {
     let mut names = shared.files.disk().names(&shared.dir)?;
     names.retain(|name| {
@@ -124,7 +125,8 @@ fn log_file_names(shared: &Shared) -> io::Result<Vec<String>> {
             .iter()
             .any(|prefix| name.starts_with(prefix));
         let is_numbered = name.split_once('.').is_some_and(|(digits, _)| names::parse_offset(digits, "").is_some());
-        is_auxiliary || (is_numbered && !name.contains(".cut-") && !name.ends_with(names::BEGIN))
+        let is_kept = name.contains(".cut-") || name.ends_with(names::BEGIN) || Hint::parse(name).is_some();
+        is_auxiliary || (is_numbered && !is_kept)
     });
     Ok(names)
 }

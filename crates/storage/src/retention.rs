@@ -218,6 +218,7 @@ impl Log {
             self.remove_log(segment, dir)?;
         }
         self.prune_auxiliary_files(first_kept)?;
+        self.delete_saved_records();
         Ok((count, removed.iter().map(|segment| segment.size()).sum()))
     }
 

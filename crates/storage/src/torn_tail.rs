@@ -1,6 +1,7 @@
 //! Truncation of a torn tail during recovery. A tail that contains valid batches is first saved to `.cut-*` files.
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use chronik_env::fs::{Disk, File, OpenMode, read_exact_at};
@@ -91,7 +92,7 @@ fn discard(disk: &dyn Disk, dir: &Path, removed: SegmentFile, keep: bool) -> io:
 /// Backs up the bytes that recovery is about to truncate (`from..to` of `file`) to a new file, and returns its path.
 /// Reuses an identical backup left by an interrupted recovery. Returns `None` if `MAX_COPIES_PER_OFFSET` different
 /// backups already exist for this offset.
-fn save_tail(
+pub(crate) fn save_tail(
     disk: &dyn Disk,
     dir: &Path,
     name: &str,
@@ -107,23 +108,32 @@ fn save_tail(
             }
             continue;
         }
-        let tmp = dir.join(format!("{name}.tmp"));
-        let copy = disk.open(&tmp, OpenMode::Create)?;
-        copy.set_len(0)?;
-        each_chunk(file, from, to, |chunk, at| copy.write_all_at(&[chunk], at - from).map(|()| true))?;
-        copy.sync_data()?;
-        disk.rename(&tmp, &path)?;
-        disk.sync_dir(dir)?;
+        copy_to_file(disk, file, from..to, &path)?;
         return Ok(Some(path));
     }
     Ok(None)
+}
+
+/// Atomically and durably creates the file at `path` with the bytes at `positions` of `file`.
+pub(crate) fn copy_to_file(disk: &dyn Disk, file: &dyn File, positions: Range<u64>, path: &Path) -> io::Result<()> {
+    let Range { start, end } = positions;
+    let mut tmp = path.to_owned();
+    tmp.as_mut_os_string().push(".tmp");
+    let dir = disk.open_dir(path.parent().unwrap_or(Path::new(".")))?;
+    let copy = disk.open(&tmp, OpenMode::Create)?;
+    copy.set_len(0)?;
+    each_chunk(file, start, end, |chunk, at| copy.write_all_at(&[chunk], at - start).map(|()| true))
+        .inspect_err(|_| _ = disk.remove_file(&tmp))?;
+    copy.sync_data()?;
+    disk.rename(&tmp, path)?;
+    dir.sync()
 }
 
 fn numbered(name: &str, attempt: u32) -> String {
     if attempt == 0 { name.to_owned() } else { format!("{name}.{attempt}") }
 }
 
-fn unused_path(disk: &dyn Disk, dir: &Path, name: &str) -> io::Result<PathBuf> {
+pub(crate) fn unused_path(disk: &dyn Disk, dir: &Path, name: &str) -> io::Result<PathBuf> {
     for attempt in 0..MAX_COPIES_PER_OFFSET {
         let path = dir.join(numbered(name, attempt));
         if !disk.exists(&path)? {

@@ -11,6 +11,7 @@ use chronik_env::fs::{Dir, File, is_resource_exhausted, read_file, replace_file}
 use chronik_protocol::types::Offset;
 
 use crate::corruption::{self, CorruptRange};
+use crate::diverged;
 use crate::epochs::{self, EpochCache};
 use crate::error::ChangeError;
 use crate::listing::Listing;
@@ -23,15 +24,16 @@ use crate::scan::{Scan, ScanItem};
 use crate::segment::Segment;
 use crate::summary;
 use crate::sync::remove_if_exists;
+use crate::torn_tail::unused_path;
 use crate::transactions::UnreadRange;
 
 /// The point at which a log is truncated, immediately after the last retained batch.
-struct TruncationPoint {
+pub(crate) struct TruncationPoint {
     /// The index of the last retained segment in the segment list.
-    segment: usize,
+    pub segment: usize,
     /// The size in bytes of the last retained segment after the truncation.
-    position: u64,
-    end: Offset,
+    pub position: u64,
+    pub end: Offset,
 }
 
 /// Returns the part of a corrupt range that remains after truncating at `point`. `last_base` is the base offset of the
@@ -85,12 +87,13 @@ impl Log {
         // batches, so that a new batch cannot follow one with a higher epoch.
         let has_empty_epoch = self.epochs.entries().last().is_some_and(|entry| entry.start_offset >= offset);
         if offset < self.shared.end() || has_empty_epoch {
-            self.truncate(offset).inspect_err(|error| self.failed |= !is_resource_exhausted(error))?;
+            self.truncate(offset, false).inspect_err(|error| self.failed |= !is_resource_exhausted(error))?;
         }
         Ok(())
     }
 
-    fn truncate(&mut self, offset: Offset) -> io::Result<()> {
+    /// Truncates the log. If `saves_segments` is set, whole segments are renamed instead of deleted.
+    pub(crate) fn truncate(&mut self, offset: Offset, saves_segments: bool) -> io::Result<()> {
         self.write_transaction_indexes();
         // Flushing first ensures that no earlier flush job writes an outdated index, snapshot or checkpoint file after
         // the truncation.
@@ -117,7 +120,7 @@ impl Log {
         let snapshot = producer_snapshot::encode(&producers, aborted_checksum);
         replace_file(disk, &shared.dir.join(names::snapshot(point.end)), &snapshot)?;
         replace_file(disk, &shared.dir.join(epochs::FILE_NAME), &epochs.encode(self.topic_id))?;
-        self.truncate_files(&point, last, &*file, &*dir).map_err(io::Error::other)?;
+        self.truncate_files(&point, last, &*file, &*dir, saves_segments).map_err(io::Error::other)?;
         (self.producers, self.epochs) = (producers, epochs);
         self.publish_epochs();
         (self.appendable, self.first_timestamp, self.changed) = (true, None, true);
@@ -130,7 +133,7 @@ impl Log {
         self.refresh_transactions().or_else(|error| if is_resource_exhausted(&error) { Ok(()) } else { Err(error) })
     }
 
-    fn truncation_point(&self, offset: Offset) -> io::Result<TruncationPoint> {
+    pub(crate) fn truncation_point(&self, offset: Offset) -> io::Result<TruncationPoint> {
         let corrupt_ranges = self.shared.corrupt_ranges.load();
         let containing = corrupt_ranges.iter().find(|range| range.from_offset <= offset && offset < range.to_offset);
         let mut point = match containing {
@@ -149,7 +152,7 @@ impl Log {
     }
 
     /// Returns the index of the last segment that starts at or before `offset`, or 0 if there is none.
-    fn floor(&self, offset: Offset) -> usize {
+    pub(crate) fn floor(&self, offset: Offset) -> usize {
         let segments = self.shared.segments.load();
         segments.partition_point(|segment| segment.base_offset <= offset).saturating_sub(1)
     }
@@ -189,6 +192,7 @@ impl Log {
         last: &Segment,
         file: &dyn File,
         dir_handle: &dyn Dir,
+        saves_segments: bool,
     ) -> io::Result<()> {
         let (disk, dir) = (self.shared.files.disk(), &self.shared.dir);
         self.shared.bump_generation();
@@ -205,12 +209,18 @@ impl Log {
         // The segment list shrinks before the log end offset, so that readers never see a batch beyond the log end
         // offset.
         self.shared.segments.store(Arc::new(segments));
+        let old_end = self.shared.end();
         self.shared.set_end(point.end);
         for segment in before[point.segment + 1..].iter().rev() {
             for name in names::indexes(segment.base_offset) {
                 remove_if_exists(disk, &dir.join(name))?;
             }
-            disk.remove_file(&segment.path(&self.shared))?;
+            let path = segment.path(&self.shared);
+            if saves_segments && segment.size() > 0 {
+                disk.rename(&path, &unused_path(disk, dir, &diverged::file_name(segment.base_offset, old_end))?)?;
+            } else {
+                disk.remove_file(&path)?;
+            }
             dir_handle.sync()?;
         }
         let truncation_guard = self.shared.truncation_lock.lock();

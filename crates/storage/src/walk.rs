@@ -50,6 +50,8 @@ pub(crate) struct TornTail {
     pub position: u64,
     /// Whether a valid batch follows the invalid one in the same segment.
     pub has_valid_batches: bool,
+    /// Whether a crash cannot explain the invalid bytes.
+    pub is_corrupt: bool,
 }
 
 impl Recoverer<'_> {
@@ -285,8 +287,19 @@ impl Recoverer<'_> {
                     break;
                 }
                 ScanItem::Invalid { position, offset } if offset >= self.durable_offset => {
-                    let has_valid_batches = scan.resync()?.is_some();
-                    walk.torn = Some(TornTail { segment: at, position, has_valid_batches });
+                    let next = scan.resync()?;
+                    let untorn = self.find_untorn_range(scan, segment_file, (position, offset), next)?;
+                    if let Some(range) = untorn.filter(|_| self.is_only_copy()) {
+                        walk.corrupt_ranges.push(range);
+                        scan.seek(range.to_position, range.to_offset);
+                        continue;
+                    }
+                    walk.torn = Some(TornTail {
+                        segment: at,
+                        position,
+                        has_valid_batches: next.is_some(),
+                        is_corrupt: untorn.is_some(),
+                    });
                     walk.end = offset;
                     break;
                 }
@@ -339,7 +352,8 @@ impl Recoverer<'_> {
         // In the part of the log that is not known to be flushed, an offset gap between segments means that a crash
         // lost records. Only compaction or advancing the log start offset creates a legitimate gap.
         if walk.end < next_base && walk.end >= self.durable_offset && next_base > self.checkpointed.log_start_offset {
-            walk.torn = Some(TornTail { segment: at, position: segment_file.len, has_valid_batches: false });
+            walk.torn =
+                Some(TornTail { segment: at, position: segment_file.len, has_valid_batches: false, is_corrupt: false });
         } else {
             walk.end = next_base;
         }

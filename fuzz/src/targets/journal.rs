@@ -1,5 +1,6 @@
 //! Fuzzes the replay of the write-ahead journal, which must never change a valid batch.
 
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -19,21 +20,36 @@ const SEGMENT: &str = "/data/t-0/00000000000000000000.log";
 pub(super) fn run(input: &[u8]) {
     let ([kind], data) = split_control(input);
     // The blocks are added around most inputs, because the fuzzer cannot find their checksums.
-    let file = if kind % 4 == 0 { data.to_vec() } else { [block(&[]), block(&[]), block(data)].concat() };
+    let header = page(&frame(0, 0, &[]));
+    let (entries, summary) = data.split_at(data.len() - data.len().min(usize::from(kind / 4)));
+    let summary = frame(3, 0, &[&[0; 88], summary].concat());
+    let file = match kind % 4 {
+        0 => data.to_vec(),
+        1 => [header.repeat(2), frame(2, 0, entries), summary].concat(),
+        // The entries of the first block are lost.
+        2 => [header.repeat(2), summary, frame(2, 1, entries)].concat(),
+        _ => [header.repeat(2), frame(3, 1, data)].concat(),
+    };
     let (disk, first) = (SimDisk::new(1), batch(0));
+    disk.set_capacity(1 << 20);
     disk.create_dir_all(Path::new("/data/t-0")).expect("the directory is created");
     replace_file(&disk, Path::new(SEGMENT), &first).expect("the segment is written");
     replace_file(&disk, Path::new("/data/0.journal"), &file).expect("the journal is written");
-    Journal::open(Arc::new(disk.clone()), Path::new("/data"), Random::from_seed(1), 1 << 20)
-        .expect("no contents make the replay fail");
+    let opened = Journal::open(Arc::new(disk.clone()), Path::new("/data"), Random::from_seed(1), 1 << 20);
+    // A frame can have another version, and a batch can have a position beyond the capacity of the disk.
+    assert!(opened.err().is_none_or(|error| matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::StorageFull)));
     let segment = read_file(&disk, Path::new(SEGMENT), 1 << 20).expect("the segment is readable");
     assert!(segment.is_some_and(|segment| segment.starts_with(&first)));
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let follows = crc32c::crc32c(&batch(0)[..HEADER_LEN]).to_be_bytes();
-    let entry = [&b"\x01\x03t-0"[..], &[0; 12], &follows, &batch(1)].concat();
-    vec![[&[1], &entry[..]].concat(), [&[1], &entry[..], b"\x02\x03t-0"].concat(), [&[0], &block(&[])[..64]].concat()]
+    let position = (batch(0).len() as u32).to_be_bytes();
+    let entry = [&b"\x01\x03t-0"[..], &[0; 8], &position, &[0; 4], &follows, &batch(1)].concat();
+    let end = [&b"\x03\x03t-0"[..], &2_i64.to_be_bytes(), &2_i64.to_be_bytes()].concat();
+    let with_end = |kind: u8| [&[kind + 4 * end.len() as u8], &entry[..], &end].concat();
+    let revoked = [&[1], &entry[..], b"\x02\x03t-0"].concat();
+    vec![with_end(1), with_end(2), revoked, [&[3][..], &[0; 88], &end].concat(), [vec![0], frame(0, 0, &[])].concat()]
 }
 
 fn batch(offset: i64) -> Vec<u8> {
@@ -42,9 +58,14 @@ fn batch(offset: i64) -> Vec<u8> {
     builder.build().expect("the batch is small").to_vec()
 }
 
-fn block(entries: &[u8]) -> Vec<u8> {
-    let checked = [&(24 + entries.len() as u32).to_be_bytes()[..], &[7; 16], entries].concat();
-    let mut block = [&crc32c::crc32c(&checked).to_be_bytes()[..], &checked].concat();
-    block.resize(block.len().next_multiple_of(PAGE_BYTES), 0);
-    block
+fn frame(frame_type: u8, block: u8, payload: &[u8]) -> Vec<u8> {
+    let len = (30 + payload.len() as u32).to_be_bytes();
+    let checked = [&len[..], &[7; 16], &[2, frame_type, 0, 0, 0, block], payload].concat();
+    let mut frame = [&crc32c::crc32c(&checked).to_be_bytes()[..], &checked].concat();
+    frame.resize(frame.len().next_multiple_of(64), 0);
+    frame
+}
+
+fn page(frame: &[u8]) -> Vec<u8> {
+    [frame, &[0; PAGE_BYTES][frame.len()..]].concat()
 }

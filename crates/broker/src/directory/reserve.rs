@@ -10,7 +10,7 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use chronik_env::fs::{Dir, DirEntry, DirLock, Disk, File, OpenMode, Space, is_disk_full};
 use chronik_protocol::fault_injection::{Fault, is_injected};
@@ -59,6 +59,8 @@ struct Reserve {
     max_bytes: u64,
     /// The lowest [`Priority`] that may use more disk space.
     lowest_allowed: AtomicU8,
+    /// Whether [`ReservingDisk::lend`] is running.
+    is_lent: AtomicBool,
     /// The lock is held while the placeholder is resized.
     state: Mutex<State>,
 }
@@ -76,7 +78,31 @@ impl ReservingDisk {
     /// Wraps `disk` without accessing it. [`ReservingDisk::replenish`] allocates the reserve.
     pub(crate) fn new(disk: Arc<dyn Disk>, data_dir: PathBuf, max_bytes: u64) -> Self {
         let lowest_allowed = AtomicU8::new(Priority::Records as u8);
-        ReservingDisk(Arc::new(Reserve { disk, data_dir, max_bytes, lowest_allowed, state: Mutex::default() }))
+        ReservingDisk(Arc::new(Reserve {
+            disk,
+            data_dir,
+            max_bytes,
+            lowest_allowed,
+            is_lent: AtomicBool::new(false),
+            state: Mutex::default(),
+        }))
+    }
+
+    /// Runs `replay`, whose writes may use all of the reserve because deleting the journal returns the space.
+    pub(crate) fn lend<T>(&self, replay: impl FnOnce() -> T) -> T {
+        self.0.is_lent.store(true, Ordering::Relaxed);
+        let result = replay();
+        self.0.is_lent.store(false, Ordering::Relaxed);
+        result
+    }
+
+    /// Returns the size in bytes of the largest journal that can be replayed on a full disk, with a margin for partly
+    /// used blocks. Without a reserve, there is no limit. Blocks the calling thread.
+    pub(crate) fn max_journal_bytes(&self) -> u64 {
+        match self.0.disk.placeholder_bytes(&self.0.data_dir.join(FILE_NAME)) {
+            Ok(0) | Err(_) => u64::MAX,
+            Ok(held_bytes) => held_bytes - held_bytes / 8,
+        }
     }
 
     /// Grows the reserve as far as the free space allows. Call this periodically. Blocks the calling thread.
@@ -97,7 +123,9 @@ impl Reserve {
     fn priority_of(&self, path: &Path) -> Priority {
         let is_in = |dir: &Path| path.parent() == Some(dir);
         let is_segment = matches!(path.extension().and_then(OsStr::to_str), Some("log" | "begin" | "cleaned" | "swap"));
-        if path.file_name().is_some_and(|name| journal::FILE_NAMES.iter().any(|journal| name == *journal)) {
+        if self.is_lent.load(Ordering::Relaxed) {
+            Priority::Metadata
+        } else if path.file_name().is_some_and(|name| journal::FILE_NAMES.iter().any(|journal| name == *journal)) {
             Priority::Records
         } else if is_in(&self.data_dir) || is_in(&self.data_dir.join(chronik_quorum::log::local::DIRECTORY)) {
             Priority::Metadata

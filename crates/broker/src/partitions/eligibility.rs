@@ -24,12 +24,23 @@ pub(super) struct Eligibility {
     /// For each replica that was reported as incomplete for an election, the leader epoch that follows that election.
     /// If the replica is the leader in that epoch, the controller has found no better one.
     last_resort_epochs: Mutex<BTreeMap<PartitionKey, LeaderEpoch>>,
+    /// The partitions in whose logs startup recovery has found signs of lost records.
+    suspect: Mutex<BTreeSet<PartitionKey>>,
 }
 
 impl Partitions {
     /// Records that the logs of the partitions in `keys` may have lost records while this broker was in their ELR.
     pub(super) fn mark_crashed(&self, keys: Vec<PartitionKey>) {
         self.eligibility.crashed.lock().extend(keys);
+    }
+
+    pub(super) fn mark_suspect(&self, key: PartitionKey) {
+        self.eligibility.suspect.lock().insert(key);
+    }
+
+    /// Returns whether startup recovery has found signs that a log has lost acknowledged records.
+    pub(super) fn was_suspect(&self, key: PartitionKey) -> bool {
+        self.eligibility.suspect.lock().contains(&key)
     }
 
     /// Returns whether this broker is still in an ELR that it was in before a crash. A clean shutdown must then not
@@ -90,6 +101,7 @@ impl Partitions {
         let is_open = self.open.read().is_open(&key);
         let was_written = is_open
             || self.checkpoints.contains(topic.name(), key.index)
+            || self.checkpoints.high_watermark(topic.name(), key.index) > 0
             || self.dir.disk().exists(&self.directories.path_of(topic.name(), key.index)).ok()?;
         let log = match was_written {
             true => self.get_follower(key)?.summarize(metadata.leader_epoch, trust)?,

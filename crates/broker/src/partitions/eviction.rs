@@ -82,6 +82,9 @@ impl Partitions {
         let (image, mut has_advanced) = (self.controller.image(), false);
         for partition in self.all_open() {
             let metadata = image.partition(partition.key.topic_id, partition.key.index);
+            if partition.is_suspect() && metadata.is_some_and(|state| state.isr().contains(&self.settings.node_id())) {
+                partition.clear_suspect();
+            }
             has_advanced |=
                 metadata.is_some_and(|metadata| metadata.replicas().len() > 1) && partition.checkpoint_high_watermark();
         }

@@ -14,6 +14,7 @@ use tracing::{error, warn};
 
 use super::Partitions;
 use super::partition::{Partition, PartitionParams};
+use crate::metrics::LogMetrics;
 
 impl Partitions {
     /// Opens a partition's log, and runs log recovery if it was not closed cleanly. The caller must hold the `opening`
@@ -51,6 +52,14 @@ impl Partitions {
             // The replica would appear to have lost its files, and would recreate them in the wrong place.
             return Err(io(io::Error::other("the data directory has failed")));
         }
+        let journal_error = |e: io::Error| {
+            if !is_resource_exhausted(&e) {
+                self.dir.fail(&format!("cannot commit the journal: {e}"));
+            }
+            io(e)
+        };
+        // Opening can put another log into the directory, to which the entries of a removed one must not apply.
+        self.dir.journal().revoke(&path.file_name().unwrap_or_default().to_string_lossy()).map_err(journal_error)?;
         let open = || {
             let mut options = LogOptions { replica, ..self.log_options(&config) };
             let start = self.dir.unclean().start_mode(key);
@@ -86,14 +95,9 @@ impl Partitions {
                 open()?
             }
         };
-        report_recovery(topic, key.index, &recovery);
+        report_recovery(self.metrics(), topic, key.index, &recovery);
         self.enable_journal(image);
-        log.attach_journal(self.dir.journal().clone(), key).map_err(|e| {
-            if !is_resource_exhausted(&e) {
-                self.dir.fail(&format!("cannot commit the journal: {e}"));
-            }
-            io(e)
-        })?;
+        log.attach_journal(self.dir.journal().clone(), key).map_err(journal_error)?;
         if log.latest_epoch() > log.options().max_leader_epoch {
             warn!(topic = %topic, partition = %key.index, epoch = %log.latest_epoch(),
                 "the log ends in a leader epoch that is newer than the metadata's. This replica accepts no records \
@@ -107,6 +111,9 @@ impl Partitions {
                  field, and has no other replica to restore them from");
         }
         let high_watermark = self.checkpoints.high_watermark(topic.as_str(), key.index);
+        if high_watermark > log.log_end_offset() && replica.is_some() && config.flush_mode == FlushMode::Sync {
+            log.mark_suspect().map_err(io)?;
+        }
         let params = PartitionParams {
             key,
             topic: topic.clone(),
@@ -149,6 +156,7 @@ impl Partitions {
             delete: config.cleanup_policy.delete,
             producer_id_expiration_ms,
             uses_journal: config.flush_mode == FlushMode::Sync,
+            is_acknowledged_durably: config.flush_mode == FlushMode::Sync,
             ..LogOptions::default()
         }
     }
@@ -167,8 +175,13 @@ fn replica_options(
     is_replicated.then_some(ReplicaOptions { log_start_offset: metadata.log_start_offset, is_compacted })
 }
 
-/// Logs the truncation and corruption found while a log was opened.
-pub(super) fn report_recovery(topic: &TopicName, partition: PartitionId, recovery: &RecoveryReport) {
+/// Logs the truncation and corruption found while a log was opened, and counts the lost records.
+pub(super) fn report_recovery(
+    metrics: &LogMetrics,
+    topic: &TopicName,
+    partition: PartitionId,
+    recovery: &RecoveryReport,
+) {
     let (bytes, offset) = (recovery.truncated_bytes, recovery.truncated_at.map(|offset| offset.0));
     if !recovery.saved_files.is_empty() {
         warn!(%topic, %partition, bytes, offset, saved_to = ?recovery.saved_files,
@@ -177,6 +190,19 @@ pub(super) fn report_recovery(topic: &TopicName, partition: PartitionId, recover
     } else if bytes > 0 {
         warn!(%topic, %partition, bytes, offset,
             "recovery truncated a torn tail (an incomplete or invalid write at the end of the log)");
+    }
+    for lost in &recovery.lost_offsets {
+        metrics.lost_records.inc_by(lost.end.0.abs_diff(lost.start.0));
+        error!(%topic, %partition, from_offset = %lost.start, to_offset = %lost.end,
+            "acknowledged records are lost, because they were corrupt after a crash and the partition has no other \
+             replica; their offsets are not reused. Check the disk");
+    }
+    if let Some(hidden) = &recovery.hidden_offsets {
+        // The true number is unknown, but the alert for lost records must fire.
+        metrics.lost_records.inc();
+        error!(%topic, %partition, from_offset = %hidden.start, to_offset = %hidden.end,
+            "skipping offsets, because the lost part of the journal may have had records with them and the partition \
+             has no other replica");
     }
     for range in &recovery.corrupt_ranges {
         let cause = match (range.is_missing(), range.from_position) {

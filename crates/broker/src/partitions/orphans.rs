@@ -220,7 +220,7 @@ impl Partitions {
                 LastShutdown::Unclean,
                 now_ms,
             )?;
-            report_recovery(topic, key.index, &recovery);
+            report_recovery(self.metrics(), topic, key.index, &recovery);
             log.close().map_err(|e| match e {
                 ChangeError::Io(error) => OpenError::Io { path: from.to_owned(), error },
                 e => OpenError::Io { path: from.to_owned(), error: io::Error::other(e) },

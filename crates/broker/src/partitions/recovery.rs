@@ -50,6 +50,9 @@ impl Partitions {
                 None => self.finish_removal(name, index).map_err(report)?,
             }
         };
+        if partition.is_suspect() {
+            self.mark_suspect(key);
+        }
         if !partition.close() {
             return Err(key);
         }
@@ -221,7 +224,10 @@ pub(crate) async fn recover(
     };
     for chunk in to_bump.chunks(PARTITIONS_PER_REQUEST) {
         let mut request = queue.partitions.epoch_bump_request(chunk, above);
-        let lossy = chunk.iter().filter(|key| queue.partitions.may_have_lost_acknowledged(&image, **key));
+        let partitions = &queue.partitions;
+        let lossy = chunk
+            .iter()
+            .filter(|key| partitions.may_have_lost_acknowledged(&image, **key) || partitions.was_suspect(**key));
         request.lossy_partitions = lossy.map(|key| (key.topic_id, key.index)).collect();
         bump_epochs(controller, request, max_wait).await?;
     }

@@ -247,7 +247,8 @@ impl ReplicaRepairer {
             && let Some(metadata) = self.metadata(key).filter(|metadata| metadata.leader_epoch == leader_epoch)
         {
             let (partition, max_lag_ms) = (partition.clone(), self.settings.config().replica_lag_time_max_ms);
-            let rebuild = move || partition.maybe_rebuild(from, node_id, &metadata, max_lag_ms);
+            let offsets = (from, confirmation.next);
+            let rebuild = move || partition.maybe_rebuild(offsets, node_id, &metadata, max_lag_ms);
             blocking_on(&*self.env.tasks, Pool::Background, rebuild).await;
         }
     }

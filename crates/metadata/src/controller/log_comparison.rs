@@ -143,8 +143,8 @@ fn choose_unclean(replicas: &[Replica], candidates: &[Candidate<'_>], rules: &El
 
     let members = || replicas.iter().filter(|replica| replica.is_in_elr);
     let are_all_incomplete = members().next().is_some() && members().all(Replica::is_incomplete);
-    let has_all_reports = candidates.len() == replicas.len();
-    let recovery_delay_ms = if has_all_reports { Some(0) } else { rules.timeout_ms };
+    // An absent replica may have the lost records, so no timeout replaces its report.
+    let recovery_delay_ms = (candidates.len() == replicas.len()).then_some(0);
     let unclean_delay_ms = match replicas.iter().any(Replica::is_awaited) {
         // An empty leader would erase the records that a running replica may have.
         true if is_empty && replicas.iter().any(|replica| replica.is_running && replica.log.is_none()) => None,
@@ -244,7 +244,8 @@ mod tests {
         assert_eq!(outcome(false, [incomplete(), ABSENT, other(100)]).2, None);
         let kind = ElectionKind::Incomplete;
         assert_eq!(outcome(false, [incomplete(), other(99), other(100)]), (BrokerId(3), kind, Some(0)));
-        assert_eq!(outcome(false, [other(99), incomplete(), outside(ABSENT)]), (BrokerId(2), kind, Some(TIMEOUT_MS)));
+        assert_eq!(outcome(false, [other(99), incomplete(), outside(ABSENT)]), (BrokerId(2), kind, None));
+        assert_eq!(outcome(true, [other(99), incomplete(), outside(ABSENT)]), (BrokerId(2), kind, Some(0)));
     }
 
     #[test]

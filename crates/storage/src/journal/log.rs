@@ -8,7 +8,7 @@ use std::sync::Arc;
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::types::{Offset, PartitionKey};
 
-use super::format::{Predecessor, header_crc};
+use super::format::{Location, header_crc};
 use super::{Commit, Journal};
 use crate::log::Log;
 
@@ -22,8 +22,8 @@ pub(crate) struct JournaledBatches {
     /// The name of the log's directory.
     name: Arc<str>,
     key: PartitionKey,
-    /// The last appended batch and the position at which it ends, or `None` if they are unknown.
-    last_batch: Option<(Predecessor, u64)>,
+    /// The location of a batch that directly follows the last appended one, or `None` if it is unknown.
+    next_location: Option<Location>,
     /// The offset below which every record is flushed or in a completed commit. The synced offset can be higher.
     committed_offset: Offset,
     /// The offsets of the journaled batches that do not count as durable yet, in order, with their commits.
@@ -43,7 +43,7 @@ impl Log {
         journal.revoke(name)?;
         let (name, committed_offset, pending) = (name.into(), Offset(0), VecDeque::new());
         self.journaled =
-            Some(Box::new(JournaledBatches { journal, name, key, last_batch: None, committed_offset, pending }));
+            Some(Box::new(JournaledBatches { journal, name, key, next_location: None, committed_offset, pending }));
         Ok(())
     }
 
@@ -62,14 +62,21 @@ impl Log {
 
     /// Returns whether the log has records that only a flush ([`Log::sync_ticket`]) can make durable.
     pub fn needs_flush(&self) -> bool {
+        self.covered_offset() < self.log_end_offset()
+    }
+
+    /// Returns the offset below which the log is durable once its pending commits have succeeded.
+    fn covered_offset(&self) -> Offset {
         let mut covered = self.durable_offset();
-        for (offsets, _) in self.journaled.iter().flat_map(|journaled| &journaled.pending) {
+        for (offsets, commit) in self.journaled.iter().flat_map(|journaled| &journaled.pending) {
             if offsets.start > covered {
                 break;
             }
-            covered = covered.max(offsets.end);
+            if commit.get() != Some(&false) {
+                covered = covered.max(offsets.end);
+            }
         }
-        covered < self.log_end_offset()
+        covered
     }
 
     /// Advances [`Log::durable_offset`] over the batches whose commits have succeeded.
@@ -100,17 +107,20 @@ impl Log {
         (segment, position): (Offset, u64),
         append_bytes: usize,
     ) {
+        let covered = self.covered_offset();
         let Some(journaled) = &mut self.journaled else { return };
-        let previous = journaled.last_batch.take();
-        let Some(short_position) = u32::try_from(position).ok().filter(|_| self.options.uses_journal) else { return };
-        let header_bytes = header.to_bytes();
-        let this = Predecessor { segment, position: short_position, header_crc: header_crc(&header_bytes) };
-        journaled.last_batch = Some((this, position + (HEADER_LEN + body.len()) as u64));
+        let location = journaled.next_location.take();
+        let end = u32::try_from(position + (HEADER_LEN + body.len()) as u64);
+        let Some(end) = end.ok().filter(|_| self.options.uses_journal) else { return };
+        let position = position as u32;
+        let previous_crc = header_crc(&header.to_bytes());
+        journaled.next_location = Some(Location { segment, position: end, previous_position: position, previous_crc });
         // The first batch of a segment is never journaled, so its flush also makes the new file durable.
-        let follows = previous.filter(|(previous, end)| previous.segment == segment && *end == position);
-        let Some((follows, _)) = follows.filter(|_| append_bytes <= MAX_APPEND_BYTES) else { return };
-        let (log, last_commit) = ((&journaled.name, journaled.key), journaled.pending.back().map(|(_, commit)| commit));
-        let Some(commit) = journaled.journal.stage(log, follows, [&header_bytes, body], last_commit) else { return };
+        let location = location.filter(|location| location.segment == segment && location.position == position);
+        let Some(location) = location.filter(|_| append_bytes <= MAX_APPEND_BYTES) else { return };
+        let durable = if covered == header.base_offset { header.next_offset() } else { covered };
+        let log = (&journaled.name, journaled.key);
+        let Some(commit) = journaled.journal.stage(log, location, (header, body), durable) else { return };
         match journaled.pending.back_mut() {
             Some((offsets, last)) if offsets.end == header.base_offset && Arc::ptr_eq(last, &commit) => {
                 offsets.end = header.next_offset();
@@ -130,7 +140,7 @@ impl Log {
         self.sync_now()?;
         if let Some(journaled) = &mut self.journaled {
             journaled.journal.revoke(&journaled.name)?;
-            (journaled.last_batch, journaled.committed_offset) = (None, Offset(0));
+            (journaled.next_location, journaled.committed_offset) = (None, Offset(0));
         }
         Ok(())
     }

@@ -7,6 +7,7 @@
 //! place. [`Journal::checkpoint`] has the logs flushed and then *retires* the sealed file for reuse. If the journal
 //! cannot take a batch, the log must be flushed instead, so a full journal is slow but never blocks a writer.
 
+mod contents;
 mod file;
 mod format;
 mod log;
@@ -19,13 +20,14 @@ use std::sync::{Arc, OnceLock};
 
 use chronik_env::fs::{Disk, is_resource_exhausted};
 use chronik_env::random::Random;
-use chronik_protocol::types::PartitionKey;
+use chronik_protocol::batch::BatchHeader;
+use chronik_protocol::fault_injection::{Fault, is_injected};
+use chronik_protocol::types::{Offset, PartitionKey};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use self::file::JournalFile;
-use self::format::{Generation, Predecessor};
+use self::format::{Generation, Location, LogEnd};
 pub(crate) use self::log::JournaledBatches;
-use crate::sync::remove_if_exists;
 
 /// The names of the journal's files in the data directory.
 pub const FILE_NAMES: [&str; 2] = ["0.journal", "1.journal"];
@@ -52,22 +54,36 @@ pub struct Journal {
 /// The result of one commit, which is unset until it ends. It is `true` if the entries are durable.
 type Commit = OnceLock<bool>;
 
+/// The contents of one commit.
+#[derive(Default)]
+struct Staged {
+    /// The encoded entries.
+    entries: Vec<u8>,
+    /// The encoded entries that the block's summary repeats.
+    summary: Vec<u8>,
+    /// The number of offsets in the batches.
+    offsets: u64,
+    /// The logs that have batches, by directory name.
+    logs: BTreeMap<Arc<str>, (PartitionKey, LogEnd)>,
+}
+
 struct State {
     status: Status,
-    /// The encoded entries for the next commit.
-    staged: Vec<u8>,
-    /// The logs that have batches in `staged`.
-    staged_logs: Vec<(Arc<str>, PartitionKey)>,
+    staged: Staged,
     next_commit: Arc<Commit>,
     /// The commit that is being written.
     running_commit: Option<Arc<Commit>>,
-    /// An empty buffer that replaces `staged` when a commit starts.
+    /// An empty buffer that replaces the staged entries when a commit starts.
     spare_buffer: Vec<u8>,
     generation: Generation,
     /// The file of the current generation, or `None` while a commit uses it.
     active: Option<JournalFile>,
     /// The size of the current generation in bytes, including a commit that is being written.
     active_bytes: u64,
+    /// The size of the sealed generation in bytes, or 0 if there is none.
+    sealed_bytes: u64,
+    /// The limit for both generations together; see [`Journal::set_max_bytes`].
+    max_bytes: u64,
     /// Whether a checkpoint could not seal the active file, because a commit was using it.
     is_seal_requested: bool,
     /// The other file, which is either sealed or retired. It is `None` while a checkpoint uses it.
@@ -98,18 +114,19 @@ impl Journal {
     /// Returns an I/O error, with the path in its message, if the journal or a log in it cannot be read or written.
     /// The journal is then kept for the next attempt.
     pub fn open(disk: Arc<dyn Disk>, dir: &Path, random: Random, checkpoint_bytes: u64) -> io::Result<Journal> {
-        replay::replay(&*disk, dir)?;
-        let [active, standby] = FILE_NAMES.map(|name| Some(JournalFile::new(dir.join(name))));
+        replay::replay(&*disk, dir, &random)?;
+        let [active, standby] = JournalFile::both(dir).map(Some);
         let state = State {
             status: Status::Disabled,
-            staged: Vec::new(),
-            staged_logs: Vec::new(),
+            staged: Staged::default(),
             next_commit: Arc::default(),
             running_commit: None,
             spare_buffer: Vec::new(),
             generation: Generation { number: 0, salt: random.next_u64() },
             active,
             active_bytes: 0,
+            sealed_bytes: 0,
+            max_bytes: u64::MAX,
             is_seal_requested: false,
             standby,
             logs: BTreeMap::new(),
@@ -126,39 +143,57 @@ impl Journal {
         }
     }
 
-    /// Stages a batch of a log, and returns the commit that will write it. Returns `None` if the journal does not
-    /// accept it. `last_commit` is the commit of the log's previous batch.
+    /// Limits the size of the batches that a replay may have to restore, so that reserved disk space can hold them.
+    pub fn set_max_bytes(&self, max_bytes: u64) {
+        self.state.lock().max_bytes = max_bytes;
+    }
+
+    /// Stages a batch of a log, and returns the commit that will write it and make the log durable below
+    /// `durable_offset`. Returns `None` if the journal does not accept the batch.
     fn stage(
         &self,
         (name, key): (&Arc<str>, PartitionKey),
-        follows: Predecessor,
-        batch: [&[u8]; 2],
-        last_commit: Option<&Arc<Commit>>,
+        location: Location,
+        (header, body): (&BatchHeader, &[u8]),
+        durable_offset: Offset,
     ) -> Option<Arc<Commit>> {
+        let batch = [&header.to_bytes()[..], body];
         let mut state = self.state.lock();
+        let staged_bytes = state.staged.entries.len();
         if state.status != Status::Writable
-            || state.staged.len() >= MAX_STAGED_BYTES
+            || staged_bytes >= MAX_STAGED_BYTES
             || state.active_bytes >= MAX_FILE_BYTES
+            || state.sealed_bytes + state.active_bytes + (staged_bytes + body.len()) as u64 > state.max_bytes
         {
             return None;
         }
-        format::put_batch(&mut state.staged, name, follows, batch);
-        if last_commit.is_none_or(|last| !Arc::ptr_eq(last, &state.next_commit)) {
-            state.staged_logs.push((name.clone(), key));
+        let staged = &mut state.staged;
+        format::put_batch(&mut staged.entries, name, location, batch);
+        if header.is_control() {
+            format::put_batch(&mut staged.summary, name, location, batch);
         }
+        staged.offsets += header.next_offset().0.abs_diff(header.base_offset.0);
+        staged.logs.insert(name.clone(), (key, LogEnd { offset: header.next_offset(), durable_offset }));
         Some(state.next_commit.clone())
     }
 
     /// Durably marks all entries for the partition directory `name` as obsolete. Performs no I/O if there are none.
-    fn revoke(&self, name: &str) -> io::Result<()> {
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the commit fails. Unless the disk is full, the journal cannot be used afterward.
+    pub fn revoke(&self, name: &str) -> io::Result<()> {
         let mut state = self.state.lock();
-        if !state.logs.contains_key(name) && state.staged_logs.iter().all(|(staged, _)| **staged != *name) {
+        let has_entries = state.logs.contains_key(name) || state.staged.logs.contains_key(name);
+        if !has_entries || is_injected(Fault::RevocationSkipped) {
             return Ok(());
         }
         if !state.is_open() {
             return Err(io::Error::other("the journal has failed or is closed"));
         }
-        format::put_revocation(&mut state.staged, name);
+        format::put_revocation(&mut state.staged.entries, name);
+        format::put_revocation(&mut state.staged.summary, name);
+        state.staged.logs.remove(name);
         let commit = state.next_commit.clone();
         if !self.finish(&mut state, &commit, |write| write())? {
             return Err(io::ErrorKind::StorageFull.into());
@@ -169,7 +204,7 @@ impl Journal {
 
     /// Returns whether entries are waiting for a commit that has not started.
     pub fn has_staged(&self) -> bool {
-        !self.state.lock().staged.is_empty()
+        !self.state.lock().staged.entries.is_empty()
     }
 
     /// Blocks until all batches that were staged before the call have been committed. Afterward, call
@@ -184,7 +219,8 @@ impl Journal {
     /// Returns an error if a write or fsync fails. The journal cannot be used afterward.
     pub fn commit(&self, run: impl FnOnce(&mut dyn FnMut())) -> io::Result<()> {
         let mut state = self.state.lock();
-        let commit = if state.staged.is_empty() { state.running_commit.as_ref() } else { Some(&state.next_commit) };
+        let commit =
+            if state.staged.entries.is_empty() { state.running_commit.as_ref() } else { Some(&state.next_commit) };
         commit.cloned().map_or(Ok(()), |commit| self.finish(&mut state, &commit, run).map(drop))
     }
 
@@ -204,7 +240,7 @@ impl Journal {
         {
             let mut written = Err(io::Error::other("internal error: the commit was not written"));
             MutexGuard::unlocked(state, || run(&mut || written = self.write_staged(&mut file)));
-            (state.active_bytes, state.running_commit) = (file.used_bytes, None);
+            (state.active_bytes, state.running_commit) = (file.used_bytes(), None);
             state.active = Some(file);
             _ = commit.set(written.is_ok());
             self.committed.notify_all();
@@ -216,11 +252,10 @@ impl Journal {
                 if state.is_open() {
                     state.status = Status::Exhausted;
                 }
+                // The staged batches may follow batches of the dropped commit.
+                state.staged.logs.values_mut().for_each(|(_, end)| end.durable_offset = Offset(0));
             }
-            if state.status == Status::Exhausted
-                || state.is_seal_requested
-                || state.active_bytes >= self.checkpoint_bytes
-            {
+            if state.status == Status::Exhausted || state.is_seal_requested || self.is_due_for_seal(state) {
                 self.seal(state);
             }
         }
@@ -235,18 +270,26 @@ impl Journal {
     fn write_staged(&self, file: &mut JournalFile) -> io::Result<()> {
         let mut guard = self.state.lock();
         let state = &mut *guard;
-        let mut entries = std::mem::replace(&mut state.staged, std::mem::take(&mut state.spare_buffer));
+        let next = Staged { entries: std::mem::take(&mut state.spare_buffer), ..Staged::default() };
+        let mut staged = std::mem::replace(&mut state.staged, next);
         let generation = state.generation;
-        state.logs.extend(state.staged_logs.drain(..).map(|(name, key)| (name, (key, generation.number))));
+        state.logs.extend(staged.logs.iter().map(|(name, (key, _))| (name.clone(), (*key, generation.number))));
         state.running_commit = Some(std::mem::take(&mut state.next_commit));
-        state.active_bytes += entries.len() as u64;
+        state.active_bytes += staged.entries.len() as u64;
         drop(guard);
-        let written = file.append(&*self.disk, generation, &entries);
+        staged.logs.iter().for_each(|(name, (_, end))| format::put_end(&mut staged.summary, name, *end));
+        let written = file.append(&*self.disk, generation, &staged);
+        let mut entries = staged.entries;
         let needed_capacity = RETAINED_BUFFER_BYTES.max(4 * entries.len());
         entries.clear();
         entries.shrink_to(needed_capacity);
         self.state.lock().spare_buffer = entries;
         written
+    }
+
+    /// Returns whether the active file is large. The next one must have space to grow during the checkpoint.
+    fn is_due_for_seal(&self, state: &State) -> bool {
+        state.active_bytes >= self.checkpoint_bytes.min(state.max_bytes / 3)
     }
 
     /// Starts a new generation in the other file, unless either file is in use or the active one is empty.
@@ -257,7 +300,8 @@ impl Journal {
         {
             std::mem::swap(active, standby);
             state.generation = Generation { number: state.generation.number + 1, salt: self.random.next_u64() };
-            (state.active_bytes, state.is_seal_requested) = (0, false);
+            state.sealed_bytes = std::mem::take(&mut state.active_bytes);
+            state.is_seal_requested = false;
         }
     }
 
@@ -291,15 +335,17 @@ impl Journal {
         let (keeps_space, generation) = (file.is_written && state.status == Status::Writable, state.generation.number);
         let logs = state.logs.values().filter(|_| file.is_written).map(|(key, _)| *key).collect();
         let retired = MutexGuard::unlocked(&mut state, || match file.is_written {
-            true if flush(logs) => file.retire(keeps_space),
-            false if file.has_space() => file.retire(false),
+            true if flush(logs) => file.retire(&*self.disk, keeps_space),
+            false if file.has_space() => file.retire(&*self.disk, false),
             _ => Ok(()),
         });
+        let retired = retired.or_else(|error| if is_resource_exhausted(&error) { Ok(()) } else { Err(error) });
         let is_retired = !file.is_written;
         state.standby = Some(file);
         if retired.is_err() {
             state.status = Status::Failed;
         } else if is_retired {
+            state.sealed_bytes = 0;
             state.logs.retain(|_, (_, last_generation)| *last_generation >= generation);
             if state.status == Status::Exhausted {
                 state.status = Status::Writable;
@@ -308,7 +354,7 @@ impl Journal {
                 state.release_unused();
             }
             // A file that has reached its maximum size gets no more commits that would seal it.
-            if state.active_bytes >= self.checkpoint_bytes {
+            if self.is_due_for_seal(&state) {
                 self.seal(&mut state);
             }
         }
@@ -328,9 +374,9 @@ impl Journal {
         if std::mem::replace(&mut state.status, Status::Closed) == Status::Disabled {
             return Ok(());
         }
-        let mut paths = FILE_NAMES.map(|name| self.dir.join(name));
-        paths.sort_by_key(|path| state.active.as_ref().is_some_and(|active| active.path == *path));
-        remove_files(&*self.disk, &self.dir, paths.iter().map(PathBuf::as_path))
+        let mut files = JournalFile::both(&self.dir);
+        files.sort_by_key(|file| state.active.as_ref().is_some_and(|active| active.path == file.path));
+        files.iter().try_for_each(|file| file.delete(&*self.disk))
     }
 }
 
@@ -342,23 +388,11 @@ impl State {
     /// Frees the buffers of an idle journal, and exchanges its files so that the next checkpoint shrinks the other one.
     fn release_unused(&mut self) {
         self.spare_buffer = Vec::new();
-        self.staged.shrink_to_fit();
+        self.staged.entries.shrink_to_fit();
         if let (Some(active), Some(standby)) = (&mut self.active, &mut self.standby)
             && !active.is_written
         {
             std::mem::swap(active, standby);
         }
     }
-}
-
-/// Durably deletes journal files in the given order. The older generation must come first, because the newer one can
-/// revoke its entries.
-fn remove_files<'a>(disk: &dyn Disk, dir: &Path, paths: impl Iterator<Item = &'a Path>) -> io::Result<()> {
-    for path in paths {
-        if disk.exists(path)? {
-            remove_if_exists(disk, path)?;
-            disk.sync_dir(dir)?;
-        }
-    }
-    Ok(())
 }

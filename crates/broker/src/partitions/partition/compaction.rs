@@ -205,11 +205,12 @@ impl Partition {
         &self,
         state: &mut MutexGuard<'_, State>,
         leader_log_start: Offset,
+        diverges_at: Option<Offset>,
         now_ms: i64,
         reason: &str,
     ) -> Result<(), String> {
         let (at, log_end) = (leader_log_start.max(state.log.log_start_offset()), state.log.log_end_offset());
-        self.reset_log(state, at, now_ms)?;
+        self.reset_log(state, at, diverges_at, now_ms)?;
         warn!(topic = %self.topic, partition = %self.key.index, %log_end,
             "discarded this replica's records and replicating them again, because {reason}");
         Ok(())

@@ -126,6 +126,8 @@ pub(crate) struct Partition {
     used: AtomicBool,
     /// The value of [`Partition::is_incomplete`].
     is_incomplete: AtomicBool,
+    /// The value of [`Partition::is_suspect`].
+    is_suspect: AtomicBool,
 }
 
 struct State {
@@ -205,6 +207,7 @@ impl Partition {
             log_start: AtomicOffset::new(log.log_start_offset()),
             committed_start: AtomicOffset::new(metadata.log_start_offset),
             is_incomplete: AtomicBool::new(repair.is_incomplete(&log)),
+            is_suspect: AtomicBool::new(log.is_suspect()),
             log_end: AtomicOffset::new(log.log_end_offset()),
             readable_bytes: AtomicU64::new(0),
             appended_bytes: AtomicU64::new(0),

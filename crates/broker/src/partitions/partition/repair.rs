@@ -207,10 +207,10 @@ impl Partition {
 
     /// Truncates the log to `offset`, so that this replica fetches the rest from the leader again. Does nothing unless
     /// it is a follower that cannot be elected. The caller must have checked that the leader in `metadata` can read the
-    /// records that are discarded. Blocks the calling thread.
+    /// records below `confirmed_end`. Blocks the calling thread.
     pub(crate) fn maybe_rebuild(
         &self,
-        offset: Offset,
+        (offset, confirmed_end): (Offset, Offset),
         node_id: BrokerId,
         metadata: &chronik_metadata::Partition,
         max_lag_ms: i64,
@@ -224,7 +224,10 @@ impl Partition {
         }
         let (topic, partition, offset) = (&self.topic, self.key.index, offset.max(state.log.log_start_offset()));
         let end = state.log.end_after_truncation(offset).map_err(|e| e.to_string());
-        match end.and_then(|end| self.truncate(&mut state, end, |log| log.truncate_to(offset))) {
+        // The leader may have other records at the offsets that are not known to be committed.
+        let save_from = confirmed_end.min(state.role.high_watermark()).max(offset);
+        let rebuild = |log: &mut Log| log.save_records_from(save_from).and_then(|()| log.truncate_to(offset));
+        match end.and_then(|end| self.truncate(&mut state, end, rebuild)) {
             Ok(()) => info!(%topic, %partition, %offset,
                 "truncated the log at records that cannot be repaired in place; replicating the rest from the leader"),
             Err(reason) => warn!(%topic, %partition, %offset,

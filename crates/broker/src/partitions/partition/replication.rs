@@ -13,10 +13,10 @@ use chronik_replication::{
     AlterPartition, EpochEnd, FetchPosition, FetchReply, FollowerAction, LeaderOffsets, Registration, ReplicaFetch,
     ReplicaFetchError,
 };
-use chronik_storage::{AppendError, ChangeError};
+use chronik_storage::{AppendError, ChangeError, Log};
 use parking_lot::MutexGuard;
 use tokio::time::Instant;
-use tracing::{error, info, warn};
+use tracing::{error, warn};
 
 use super::append_times::AppendTimes;
 use super::role::{Role, log_state};
@@ -170,26 +170,28 @@ impl Partition {
         let result = match action {
             FollowerAction::Append { .. } if is_outdated => {
                 let reason = "the leader may have removed tombstones that this replica has missed";
-                self.discard_records(&mut state, leader_start, now_ms, reason)
+                self.discard_records(&mut state, leader_start, None, now_ms, reason)
             }
             // A replica that can be elected keeps its log, because it could otherwise lead without any records.
             FollowerAction::Truncate { to, lost }
                 if !response.is_complete && self.truncates_compacted(&state, to, lost.is_some()) =>
             {
                 let reason = "the leader lacks records that this replica may have used for compaction";
-                let discarded = self.discard_records(&mut state, leader_start, now_ms, reason);
+                let discarded = self.discard_records(&mut state, leader_start, Some(to), now_ms, reason);
                 discarded.map(|()| self.report_truncation(to..local_log.end, lost))
             }
             FollowerAction::Append { start_at } => self.append_from_leader(&mut state, start_at, response, now_ms),
             FollowerAction::Truncate { to, lost } => {
                 let end = state.log.end_after_truncation(to).map_err(|e| e.to_string());
-                let truncated = end.and_then(|end| self.truncate(&mut state, end, |log| log.truncate_to(to)));
+                let change = |log: &mut Log| log.save_records_from(to).and_then(|()| log.truncate_to(to));
+                let truncated = end.and_then(|end| self.truncate(&mut state, end, change));
                 truncated.map(|()| self.report_truncation(to..local_log.end, lost))
             }
             FollowerAction::Reset { at, lost } => {
+                let diverges_at = Some(at);
                 // A log that restarted at a higher offset would lack records that have not been deleted.
                 let at = at.min(self.committed_start().max(leader_start));
-                let truncated = self.reset_log(&mut state, at, now_ms);
+                let truncated = self.reset_log(&mut state, at, diverges_at, now_ms);
                 truncated.map(|()| self.report_truncation(at.max(local_log.start)..local_log.end, lost))
             }
             FollowerAction::Ignore => return NextFetch::ResetSession,
@@ -252,7 +254,7 @@ impl Partition {
             ));
         }
         if let Some(at) = start_at {
-            self.reset_log(state, at, now_ms)?;
+            self.reset_log(state, at, None, now_ms)?;
         }
         if !response.records.is_empty() {
             self.mark_unclean(state).map_err(|e| e.to_string())?;
@@ -316,9 +318,17 @@ impl Partition {
         Ok(())
     }
 
-    /// Deletes all records of a follower's log, and restarts it at offset `at`.
-    pub(super) fn reset_log(&self, state: &mut MutexGuard<'_, State>, at: Offset, now_ms: i64) -> Result<(), String> {
+    /// Deletes all records of a follower's log, and restarts it at offset `at`. The records from `diverges_at` on are
+    /// saved, because the leader lacks them.
+    pub(super) fn reset_log(
+        &self,
+        state: &mut MutexGuard<'_, State>,
+        at: Offset,
+        diverges_at: Option<Offset>,
+        now_ms: i64,
+    ) -> Result<(), String> {
         self.truncate(state, at, |log| {
+            diverges_at.map_or(Ok(()), |offset| log.save_records_from(offset))?;
             self.announce_deletion(at);
             log.truncate_fully_and_start_at(at, now_ms)
         })
@@ -330,7 +340,7 @@ impl Partition {
         &self,
         state: &mut MutexGuard<'_, State>,
         end: Offset,
-        change: impl FnOnce(&mut chronik_storage::Log) -> Result<(), ChangeError>,
+        change: impl FnOnce(&mut Log) -> Result<(), ChangeError>,
     ) -> Result<(), String> {
         // Any pending fsync must finish first, because its result refers to the log before the truncation.
         let epoch = state.role.epoch();
@@ -347,13 +357,13 @@ impl Partition {
             self.withdraw_last_stable();
         }
         state.markers = MarkerState::default();
-        if let Err(e) = change(&mut state.log) {
-            if state.log.is_failed() {
-                self.fail(state, &e.to_string());
-            } else {
-                self.publish_last_stable(state);
-            }
-            return Err(e.to_string());
+        // A change that runs out of disk space may have shortened the log.
+        let changed = change(&mut state.log).map_err(|e| e.to_string());
+        if let Err(reason) = &changed
+            && state.log.is_failed()
+        {
+            self.fail(state, reason);
+            return changed;
         }
         let local_log = log_state(&state.log, &state.config);
         (state.append_times, state.uncommitted_appends) = (AppendTimes::default(), VecDeque::new());
@@ -365,7 +375,7 @@ impl Partition {
         self.high_watermark.store(state.role.high_watermark(), Ordering::Release);
         self.log_end.store(local_log.end, Ordering::Release);
         self.publish_log_start(state);
-        Ok(())
+        changed
     }
 
     /// Logs a truncation and updates the truncation metrics. `lost` is the truncated offset range that was below the
@@ -374,9 +384,10 @@ impl Partition {
         let (topic, partition) = (&self.topic, self.key.index);
         if !truncated.is_empty() {
             self.metrics.truncated_records.inc_by(truncated.end.0.abs_diff(truncated.start.0));
-            info!(
+            warn!(
                 %topic, %partition, from_offset = %truncated.start, to_offset = %truncated.end,
-                "truncated records that the leader does not have"
+                "truncated records that the leader does not have; they are saved in the partition's directory as \
+                 *.cut-diverged-*, because they may have been acknowledged"
             );
         }
         if let Some(lost) = lost {
@@ -415,7 +426,7 @@ impl Partition {
     }
 }
 
-fn epoch_end(log: &chronik_storage::Log, epoch: LeaderEpoch) -> EpochEnd {
+fn epoch_end(log: &Log, epoch: LeaderEpoch) -> EpochEnd {
     let (epoch, end_offset) = log.end_offset_for_epoch(epoch);
     EpochEnd { epoch, end_offset }
 }

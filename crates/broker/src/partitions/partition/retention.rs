@@ -26,7 +26,7 @@ impl Partition {
             // This follower's log ends before the new log start offset, so the log is reset to be empty at that offset.
             // Otherwise, if this replica became the leader, it would append new records at offsets that count as
             // deleted.
-            let reset = self.reset_log(&mut state, offset, now_ms);
+            let reset = self.reset_log(&mut state, offset, None, now_ms);
             if let Err(reason) = reset {
                 warn!(topic = %self.topic, partition = %self.key.index, "cannot reset the follower's log to the new log start offset: {reason}");
             }

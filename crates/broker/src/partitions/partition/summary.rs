@@ -1,6 +1,7 @@
 //! Describes the end of a replica's log for a leader election.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use chronik_metadata::request::{LogSummary, LogTrust};
 use chronik_protocol::fault_injection::{Fault, is_injected};
@@ -13,6 +14,20 @@ impl Partition {
     /// not take the state lock.
     pub(crate) fn is_ineligible(&self) -> bool {
         self.is_incomplete() && !is_injected(Fault::IncompleteReplicaLeads)
+    }
+
+    /// Returns whether there are signs that a crash has lost acknowledged records of this replica.
+    pub(crate) fn is_suspect(&self) -> bool {
+        self.is_suspect.load(Ordering::Relaxed)
+    }
+
+    /// Ends the suspicion against a replica that is in the ISR. Blocks the calling thread.
+    pub(crate) fn clear_suspect(&self) {
+        let mut state = self.state.lock();
+        if state.rejection.is_none() {
+            state.log.clear_suspect();
+            self.is_suspect.store(state.log.is_suspect(), Ordering::Relaxed);
+        }
     }
 
     /// Flushes the log of a partition that has no leader in `leader_epoch`, and describes it. `trust` applies unless
@@ -31,6 +46,7 @@ impl Partition {
             return None;
         }
         if !self.is_ineligible() {
+            let trust = if trust == LogTrust::Crashed && log.is_suspect() { LogTrust::Incomplete } else { trust };
             return Some(LogSummary { trust, last_epoch: log.latest_epoch(), end_offset });
         }
         // Recovery keeps the end offset of a log whose last records are missing, so that offsets are not reused.

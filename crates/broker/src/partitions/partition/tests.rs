@@ -226,10 +226,10 @@ fn replica_is_rebuilt_only_as_a_follower() {
         partition.mark_unrepairable(partition.reader.corrupt_ranges()[0], RepairVerdict::Rebuild);
         assert_eq!(partition.rebuild_offset(), Some(Offset(offset)));
         assert_eq!(partition.next_intact_offset(Offset(offset)), Some(Offset(offset + 1)).filter(|next| *next < 3));
-        partition.maybe_rebuild(Offset(offset), BrokerId(1), &led_by(1, 0), 1_000);
+        partition.maybe_rebuild((Offset(offset), Offset::MAX), BrokerId(1), &led_by(1, 0), 1_000);
         assert!(partition.is_incomplete() && partition.offsets().log_end == 3, "a leader must keep its records");
         partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
-        partition.maybe_rebuild(Offset(offset), BrokerId(1), &led_by(2, 1), 1_000);
+        partition.maybe_rebuild((Offset(offset), Offset::MAX), BrokerId(1), &led_by(2, 1), 1_000);
         assert!(!partition.is_incomplete() && !partition.has_corruption());
         assert_eq!(partition.next_fetch().map(|next| next.offset), Some(Offset(offset)));
     }

@@ -34,6 +34,7 @@ pub fn log_dir() -> PathBuf {
 pub fn options(seed: u64) -> LogOptions {
     LogOptions {
         uses_journal: false,
+        is_acknowledged_durably: false,
         oversized_batch_bytes: 0,
         replica: None,
         max_leader_epoch: LeaderEpoch::MAX,

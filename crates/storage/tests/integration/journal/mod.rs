@@ -9,9 +9,11 @@ use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::batch::Compression;
 use chronik_protocol::types::{Offset, PartitionId, PartitionKey};
 use chronik_storage::journal::{FILE_NAMES, Journal};
-use chronik_storage::{CheckpointedOffsets, LastShutdown, Log};
+use chronik_storage::{CheckpointedOffsets, LastShutdown, Log, LogOptions};
 
 use crate::common::*;
+
+mod corruption;
 
 const LOGS: usize = 3;
 const PAGE_BYTES: usize = 4096;
@@ -40,7 +42,8 @@ fn open_journal(disk: &SimDisk) -> Journal {
 
 fn open_log(disk: &SimDisk, journal: &Arc<Journal>, index: usize) -> Log {
     let (path, checkpointed) = (data_path(&format!("t-{index}")), CheckpointedOffsets::default());
-    let (mut log, _) = Log::open_in(&files(disk), path, TOPIC_ID, options(), checkpointed, LastShutdown::Unclean, NOW)
+    let options = LogOptions { is_acknowledged_durably: true, ..options() };
+    let (mut log, _) = Log::open_in(&files(disk), path, TOPIC_ID, options, checkpointed, LastShutdown::Unclean, NOW)
         .expect("open the log");
     let key = PartitionKey { topic_id: TOPIC_ID, index: PartitionId(index as i32) };
     log.attach_journal(journal.clone(), key).expect("attach the journal");
@@ -198,7 +201,7 @@ fn one_commit_makes_all_logs_durable_without_flushing_them() {
 #[test]
 fn batch_behind_a_large_one_is_durable_only_after_the_flush() {
     let mut directory = Directory::started();
-    directory.logs[0].set_options(chronik_storage::LogOptions::default());
+    directory.logs[0].set_options(LogOptions::default());
     directory.append(0, 200_000);
     let ticket = directory.logs[0].sync_ticket().expect("the large batch needs a flush");
     directory.append(0, 10);
@@ -284,16 +287,11 @@ fn entries_of_a_removed_log_are_not_replayed_into_its_successor() {
 }
 
 #[test]
-fn corrupt_block_loses_only_the_logs_in_it() {
+fn batches_beyond_the_size_limit_need_a_flush() {
     let mut directory = Directory::started();
-    let mut expected = directory.contents();
-    for index in [0, 1, 0] {
-        directory.append(index, 10);
-        directory.commit();
-    }
-    expected[1] = directory.contents().remove(1);
-    [10, 2 * PAGE_BYTES + 50].into_iter().for_each(|position| directory.overwrite(FILE_NAMES[0], position, b"corrupt"));
-    assert_eq!(directory.after(CrashMode::KeepNone), expected);
+    directory.journal.set_max_bytes(1_000);
+    (0..2).for_each(|index| drop(directory.append(index, 600)));
+    assert!(!directory.logs[0].needs_flush() && directory.logs[1].needs_flush());
 }
 
 #[test]
@@ -312,15 +310,24 @@ fn lost_revocation_does_not_overwrite_later_records() {
 #[test]
 fn file_format_is_stable() {
     let mut directory = Directory::started();
-    let batch = directory.append(1, 1);
+    directory.append(1, 1);
+    directory.commit();
     directory.logs[1].truncate_to(Offset(1)).expect("truncate the log");
-    let file = directory.file(FILE_NAMES[0]);
+    let mut pages = directory.file(FILE_NAMES[0])[..4 * PAGE_BYTES].to_vec();
+    directory.checkpoint();
+    pages.extend(&directory.file(FILE_NAMES[0])[..PAGE_BYTES]);
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let (header, block) = file.split_at(2 * PAGE_BYTES);
-    assert_eq!(header[..PAGE_BYTES], header[PAGE_BYTES..]);
-    let (fields, rest) = block.split_at(24 + 21);
-    assert_eq!(hex(&header[..24]), "647ae342000000180000000000000000f9681a64d3301861");
-    assert_eq!(hex(&fields[..24]), "f80d95f9000000770000000000000000f9681a64d3301861");
-    assert_eq!(hex(&fields[24..]), "0103742d3100000000000000000000000029019ce0");
-    assert!(rest.starts_with(&[&batch[..], b"\x02\x03t-1\0"].concat()));
+    let rows = pages.chunks(32).enumerate().filter(|(_, row)| row.iter().any(|byte| *byte != 0));
+    let dump: String = rows.map(|(at, row)| format!("{:04x} {}\n", 32 * at, hex(row))).collect();
+    assert!(dump == include_str!("format.txt"), "the format has changed:\n{dump}");
+}
+
+#[test]
+fn unsupported_format_is_refused_and_left_untouched() {
+    let directory = Directory::started();
+    let old = [0x647a_e342_0000_0018_u64, 0, 0xf968_1a64_d330_1861].map(u64::to_be_bytes).concat();
+    replace_file(&directory.disk, &data_path(FILE_NAMES[0]), &old).expect("write the journal");
+    let opened = Journal::open(Arc::new(directory.disk.clone()), Path::new("/data"), Random::from_seed(1), 1);
+    assert!(opened.is_err_and(|error| error.to_string().contains("unsupported format")));
+    assert_eq!(directory.file(FILE_NAMES[0]), old);
 }
