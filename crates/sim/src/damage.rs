@@ -15,7 +15,7 @@ use chronik_protocol::types::Offset;
 use crate::clients::{TOPIC, compaction, transactions, unclean};
 use crate::cluster::{self, Cluster};
 use crate::files::{Files, read_files, write_files};
-use crate::plan::{FaultKind, Finale, Plan};
+use crate::plan::{FaultKind, Finale, LONGEST_TIMEOUT_MS, Plan};
 
 pub const DATA_DIR: &str = "/data";
 const METADATA_DIR: &str = "/data/__meta-0";
@@ -28,6 +28,7 @@ const MAX_SNAPSHOT_INTERVAL_MS: u64 = 4_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Damage {
     CorruptFiles,
+    CorruptJournal,
     Restore,
     Rollback,
     EmptyDisk,
@@ -93,6 +94,10 @@ pub struct Saboteur {
     losses: BTreeSet<(usize, Loss)>,
     /// The metadata log of a standalone broker at the previous [`Saboteur::run_with_replaced_metadata`].
     earlier_metadata: Files,
+    /// Whether an outage can outlast `unclean.recovery.timeout.ms`.
+    has_long_outages: bool,
+    /// The offsets whose records [`Damage::Record`] has destroyed on any node.
+    pub destroyed_offsets: BTreeSet<i64>,
     rng: Rng,
 }
 
@@ -107,6 +112,8 @@ impl Saboteur {
             intact: BTreeSet::new(),
             losses: BTreeSet::new(),
             earlier_metadata: Files::new(),
+            has_long_outages: plan.duration_ms > LONGEST_TIMEOUT_MS,
+            destroyed_offsets: BTreeSet::new(),
             rng,
         }
     }
@@ -164,7 +171,12 @@ impl Saboteur {
                 restore_files(&disk.image(CrashMode::KeepAll, 0), &disk).expect("the disks should have no faults");
             }
             Damage::Record { offset, deletes_segment } => {
-                damage_record(&cluster.disk(node), offset, deletes_segment).expect("the disk should have no faults");
+                let destroyed = damage_record(&cluster.disk(node), offset, deletes_segment);
+                self.destroyed_offsets.extend(destroyed.expect("the disk should have no faults"));
+            }
+            Damage::CorruptJournal => {
+                let done = corrupt_journal(&cluster.disk(node), &mut self.rng).expect("the disk should have no faults");
+                cluster.trace().note(format_args!("DAMAGE {} {done}", cluster::name(node)));
             }
             Damage::CorruptFiles => {
                 for _ in 0..*self.rng.pick(&[1, 1, 1, 3]) {
@@ -209,6 +221,14 @@ impl Saboteur {
             self.losses.insert((node, loss));
         }
         let mut position = 0;
+        // Removing the end of a log may leave no trace, like an ignored fsync (see `Plan::new`).
+        let is_segment = |file: &PathBuf| file.extension().is_some_and(|extension| extension == "log");
+        let removes_end = match corruption {
+            FlipBit | FlipBitNearEnd => false,
+            DeleteDirectory => parent != Path::new(DATA_DIR),
+            _ => files_below(&disk, parent).into_iter().filter(is_segment).max().as_ref() == Some(&path),
+        };
+        let corruption = if removes_end && self.has_long_outages && !is_metadata { FlipBit } else { corruption };
         let result = match corruption {
             DeleteDirectory if parent != Path::new(DATA_DIR) => {
                 disk.remove_dir_all(parent).and_then(|()| disk.sync_dir(parent.parent().unwrap_or(parent)))
@@ -287,7 +307,8 @@ fn count_markers(disk: &SimDisk) -> usize {
 }
 
 /// Flips a bit in the batch at `offset` of the topic with unclean elections, or deletes the segment that contains it.
-fn damage_record(disk: &SimDisk, offset: Offset, deletes_segment: bool) -> io::Result<()> {
+/// Returns the offsets that it destroyed.
+fn damage_record(disk: &SimDisk, offset: Offset, deletes_segment: bool) -> io::Result<Vec<i64>> {
     let directory = Path::new(DATA_DIR).join(format!("{}-0", unclean::TOPIC));
     for path in files_below(disk, &directory).iter().filter(|path| path.extension().is_some_and(|end| end == "log")) {
         let segment = read_file(disk, path, u64::MAX)?.unwrap_or_default();
@@ -295,13 +316,44 @@ fn damage_record(disk: &SimDisk, offset: Offset, deletes_segment: bool) -> io::R
             let header = BatchHeader::parse(&segment[position..]).filter(|header| header.base_offset == offset)?;
             Some(position + header.size()? - 1).filter(|last| *last < segment.len())
         };
-        match batch_positions(&segment).into_iter().find_map(last_byte) {
-            Some(_) if deletes_segment => disk.remove_file(path).and_then(|()| disk.sync_dir(&directory))?,
-            Some(position) => disk.corrupt(path, |contents| contents[position] ^= 1)?,
-            None => {}
+        let Some(position) = batch_positions(&segment).into_iter().find_map(last_byte) else { continue };
+        if !deletes_segment {
+            return disk.corrupt(path, |contents| contents[position] ^= 1).map(|()| vec![offset.0]);
         }
+        disk.remove_file(path).and_then(|()| disk.sync_dir(&directory))?;
+        let headers = batch_positions(&segment).into_iter().filter_map(|at| BatchHeader::parse(&segment[at..]));
+        return Ok(headers.map(|header| header.base_offset.0).collect());
     }
-    Ok(())
+    Ok(Vec::new())
+}
+
+/// Corrupts a recent block of the journal's newer file, or truncates or deletes that file. Describes what it did.
+fn corrupt_journal(disk: &SimDisk, rng: &mut Rng) -> io::Result<String> {
+    const PAGE_BYTES: usize = 4096;
+    /// The bytes of a frame that have the number and the salt of its generation.
+    const GENERATION: std::ops::Range<usize> = 8..24;
+    let mut files = Vec::new();
+    for path in ["0.journal", "1.journal"].map(|name| Path::new(DATA_DIR).join(name)) {
+        files.extend(read_file(disk, &path, u64::MAX)?.map(|bytes| (path, bytes)));
+    }
+    let (path, bytes) =
+        files.into_iter().max_by_key(|(_, bytes)| bytes.get(GENERATION).map(<[u8]>::to_vec)).unwrap_or_default();
+    let pages = (2 * PAGE_BYTES..bytes.len()).step_by(PAGE_BYTES).rev();
+    let blocks: Vec<_> = pages.filter(|at| bytes[*at..].get(GENERATION) == bytes.get(GENERATION)).take(4).collect();
+    let Some(&last) = blocks.first() else { return Ok("the journal is empty".to_owned()) };
+    let block = *rng.pick(&blocks);
+    let position = (block + rng.below(128) as usize).min(bytes.len() - 1);
+    let done = match rng.below(5) {
+        0 => disk.remove_file(&path).and_then(|()| disk.sync_dir(Path::new(DATA_DIR))).map(|()| "deleted"),
+        1 => disk.corrupt(&path, |file| file.truncate(position)).map(|()| "truncated"),
+        2 if block < last => disk
+            .corrupt(&path, |file| file.iter_mut().take(last).skip(block).for_each(|byte| *byte = 0))
+            .map(|()| "erased"),
+        _ => disk
+            .corrupt(&path, |file| file.get_mut(position).into_iter().for_each(|byte| *byte ^= 1))
+            .map(|()| "flipped"),
+    };
+    Ok(format!("{} {} at {position}", done?, path.display()))
 }
 
 /// Replaces the data directory on `disk` with copies of the files on `backup`.

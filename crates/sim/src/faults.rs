@@ -84,6 +84,8 @@ pub enum Fault {
     },
     IgnoredFsync {
         node: usize,
+        segments: bool,
+        journal: bool,
     },
     WrongClock {
         node: usize,
@@ -128,7 +130,7 @@ pub struct FaultDriver {
     capacities: Vec<Option<u64>>,
     /// The number of hosts when the links were last set.
     hosts: usize,
-    saboteur: Saboteur,
+    pub saboteur: Saboteur,
     rng: Rng,
 }
 
@@ -214,7 +216,7 @@ impl FaultDriver {
         for ended in self.active.extract_if(.., |scheduled| scheduled.until_ms <= now_ms).collect::<Vec<_>>() {
             cluster.trace().note(format_args!("FAULT ENDS {:?}", ended.fault));
             match ended.fault {
-                Fault::IgnoredFsync { node } => self.crash(cluster, node, CrashMode::KeepNone),
+                Fault::IgnoredFsync { node, .. } => self.crash(cluster, node, CrashMode::KeepNone),
                 // A broker whose disk has failed exits only if other brokers can take over.
                 Fault::FailingDisk { node, .. } if cluster.size() == 1 => self.crash(cluster, node, CrashMode::Process),
                 Fault::FullDisk { node, .. } => {
@@ -405,11 +407,13 @@ impl FaultDriver {
                         failure,
                     });
                 }
-                Fault::IgnoredFsync { node } => {
-                    for partition in 0..PARTITIONS {
+                Fault::IgnoredFsync { node, segments, journal } => {
+                    let logs =
+                        (0..PARTITIONS).filter(|_| segments).map(|index| format!("{DATA_DIR}/{TOPIC}-{index}/0"));
+                    for path_contains in logs.chain(journal.then(|| ".journal".to_owned())) {
                         cluster.disk(node).inject_fault(FaultRule {
                             call: DiskCall::SyncData,
-                            path_contains: format!("{DATA_DIR}/{TOPIC}-{partition}/0"),
+                            path_contains,
                             after: 0,
                             times: u64::MAX,
                             failure: Failure::LyingSync,

@@ -21,9 +21,9 @@ use crate::network::Link;
 
 const HOUR_MS: u64 = 3_600_000;
 /// The longest default timeout that faults outlast: `replica.lag.time.max.ms` and `unclean.recovery.timeout.ms`.
-const LONGEST_TIMEOUT_MS: u64 = 30_000;
+pub(crate) const LONGEST_TIMEOUT_MS: u64 = 30_000;
 /// The settings that a plan with default settings still overrides.
-const FORCED_SETTINGS: &[&str] = &["min.insync.replicas", "unclean.recovery.timeout.ms"];
+const FORCED_SETTINGS: &[&str] = &["min.insync.replicas"];
 
 /// A kind of fault that a seed can enable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,11 +62,13 @@ pub enum FaultKind {
     WrongClock,
     /// Files of a bad node get a flipped bit, or are truncated or deleted, while it is down.
     CorruptFiles,
+    /// A bad node loses power, and its journal is corrupted, truncated or deleted.
+    CorruptJournal,
     /// The data directory of a bad node is restored from an earlier copy of its files.
     Restore,
     /// The disk of a bad node is replaced with an empty one.
     EmptyDisk,
-    /// The disk of a bad node ignores fsyncs of partition logs, and then loses power.
+    /// The disk of a bad node ignores fsyncs of segments, of the journal or of both, and then loses power.
     IgnoredFsync,
     /// A standalone node starts once with an outdated, truncated or missing metadata log, which is then restored.
     ReplacedMetadata,
@@ -95,7 +97,7 @@ const LOCAL_FAULTS: [FaultKind; 11] = [
     FailingDisk,
 ];
 const CLUSTER_FAULTS: [FaultKind; 4] = [Partition, BrokenLinks, FlappingLinks, Dns];
-const DATA_LOSS_FAULTS: [FaultKind; 4] = [CorruptFiles, Restore, EmptyDisk, IgnoredFsync];
+const DATA_LOSS_FAULTS: [FaultKind; 5] = [CorruptFiles, CorruptJournal, Restore, EmptyDisk, IgnoredFsync];
 /// Disk operations that are too rare to fail by chance, each with a part of its path.
 const RARE_CALLS: [(DiskCall, &str); 18] = [
     (DiskCall::Inspect, ""),
@@ -191,6 +193,9 @@ pub enum Finale {
     Rollback,
     /// All nodes are shut down, and start again on copies of their data directories.
     MovedCluster,
+    /// One of three nodes is behind when all lose power. The journal of a bad node is corrupted, and the only complete
+    /// replica stays down for longer than `unclean.recovery.timeout.ms`.
+    LateIntactReplica,
 }
 
 /// Everything that a seed determines before its simulation starts. Times are in simulated milliseconds.
@@ -266,11 +271,15 @@ impl Plan {
         // The guarantees against a bad node begin when the upgrade is complete (decision 0050). The other faults that
         // destroy data wait for that.
         kinds.retain(|kind| *kind != IgnoredFsync || !upgrades);
+        // These faults leave no trace in a log, so they lose records if the intact replicas outlast the timeout, as in
+        // `only_survivor_leads_after_a_timeout_that_excludes_controller_stalls`.
+        kinds.retain(|kind| !matches!(kind, Restore | IgnoredFsync) || time_scale <= 2);
         // A cluster may wait for a node that is down if another node has lost data.
         let finale = match rng.below(8) {
             0..3 if founders >= 3 && !loses_data && leaving_node.is_none() => {
                 Some(Finale::NodeStaysDown(rng.below(nodes as u64) as usize))
             }
+            0..3 if nodes == 3 && loses_data && has_default_settings => Some(Finale::LateIntactReplica),
             3 => Some(Finale::AllDisksFull),
             4 if loses_data => Some(Finale::Rollback),
             5 if nodes > 1 && rng.one_in(2) => Some(Finale::MovedCluster),
@@ -483,7 +492,10 @@ impl Plan {
                 };
                 vec![Fault::WrongClock { node, jump_ms: sign * jump_ms as i64, drift: sign * drift }]
             }
-            IgnoredFsync => vec![Fault::IgnoredFsync { node: *rng.pick(&self.bad_nodes) }],
+            IgnoredFsync => {
+                let (segments, journal) = *rng.pick(&[(true, false), (false, true), (true, true)]);
+                vec![Fault::IgnoredFsync { node: *rng.pick(&self.bad_nodes), segments, journal }]
+            }
             ReplacedMetadata => vec![Fault::ReplacedMetadata],
             CorruptReplicas => {
                 let damage = Damage::Record {
@@ -506,14 +518,16 @@ impl Plan {
                     }
                 }
             }
-            CorruptFiles | Restore | EmptyDisk => {
+            CorruptFiles | CorruptJournal | Restore | EmptyDisk => {
                 let damage = match kind {
                     CorruptFiles => Damage::CorruptFiles,
+                    CorruptJournal => Damage::CorruptJournal,
                     Restore => Damage::Restore,
                     _ => Damage::EmptyDisk,
                 };
                 // Other nodes go down at the same time, so that the damaged node can be the first to return.
-                let (bad, cause) = (*rng.pick(&self.bad_nodes), rng.below(3));
+                let bad = *rng.pick(&self.bad_nodes);
+                let cause = if kind == CorruptJournal { 2 } else { rng.below(3) };
                 let outage = |node| {
                     let outages = [
                         Outage::Shutdown,

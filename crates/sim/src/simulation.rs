@@ -23,7 +23,7 @@ use crate::clients::{
 use crate::cluster::{self, Cluster, Options};
 use crate::damage::{Damage, Saboteur};
 use crate::faults::{Fault, FaultDriver, Outage};
-use crate::plan::{Finale, Plan, Workload};
+use crate::plan::{Finale, LONGEST_TIMEOUT_MS, Plan, Workload};
 use crate::sim_env;
 use crate::trace::LogSites;
 
@@ -140,6 +140,13 @@ impl Simulation<'_> {
             self.set_faults(Vec::new())?;
             self.wait_until("L1: the cluster did not converge after a rollback", has_converged)?;
         }
+        if self.plan.finale == Some(Finale::LateIntactReplica) {
+            self.corrupt_journal_and_delay_intact_replica()?;
+            self.wait_until("L1: the cluster did not converge after a corrupt journal", has_converged)?;
+        }
+        if plan.nodes == 1 {
+            self.run.history.lock().unclean.skippable = self.faults.saboteur.destroyed_offsets.clone();
+        }
         self.run_client("L1: the final checks did not finish", "auditor", audit)?;
         if self.plan.finale == Some(Finale::AllDisksFull) {
             // A node whose disk was full until now restores its reserve at its next disk check.
@@ -155,6 +162,26 @@ impl Simulation<'_> {
             1 => Ok(()),
             count => Err(format!("M4: the nodes formed {count} clusters")),
         }
+    }
+
+    /// Runs [`Finale::LateIntactReplica`].
+    fn corrupt_journal_and_delay_intact_replica(&mut self) -> Result<(), String> {
+        let [bad, intact, behind] = [0, 1, 2].map(|step| (self.plan.bad_nodes[0] + step) % 3);
+        let power_off = |node, damage| Fault::Down { node, outage: Outage::Crash(CrashMode::KeepNone), damage };
+        self.wait_until("L1: a node did not become a voter", |cluster| {
+            let image = cluster.checker().lock().newest_image().unwrap_or_default();
+            image.quorum().filter(|member| member.role == QuorumMember::VOTER).count() == 3
+        })?;
+        self.set_faults(vec![power_off(behind, None)])?;
+        self.run_client("L2: a healthy majority does not serve", "last-writer", |run| async move {
+            for number in 50..55 {
+                records::produce(run.clone(), Producer::idempotent(number, 0)).await;
+            }
+        })?;
+        self.set_faults(vec![power_off(bad, Some(Damage::CorruptJournal)), power_off(intact, None)])?;
+        self.set_faults(vec![power_off(intact, None)])?;
+        self.run_until(self.cluster.now_ms() + 2 * LONGEST_TIMEOUT_MS)?;
+        self.set_faults(Vec::new())
     }
 
     /// Applies the faults that are due, and runs the cluster for one tick or until `limit_ms`.

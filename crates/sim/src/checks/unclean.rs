@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct UncleanHistory {
     /// The offset below which the operator has deleted the records.
     pub log_start: i64,
+    /// The offsets that a fault has destroyed on the only replica, which may therefore skip them (decision 0069).
+    pub skippable: BTreeSet<i64>,
     sent: u64,
     /// The offset at which each record was acknowledged, by record number.
     acked: BTreeMap<u64, i64>,
@@ -52,7 +54,7 @@ mod tests {
 
     #[test]
     fn records_may_be_lost_but_not_invented_or_reordered() {
-        let history = UncleanHistory { log_start: 0, sent: 4, acked: [(0, 0), (1, 2), (3, 1)].into() };
+        let history = UncleanHistory { sent: 4, acked: [(0, 0), (1, 2), (3, 1)].into(), ..Default::default() };
         for valid in [&[][..], &[(0, 0), (1, 3), (2, 2)], &[(0, 0), (1, 2), (2, 1)]] {
             assert_eq!(history.check(valid.iter().copied()), Ok(()));
         }

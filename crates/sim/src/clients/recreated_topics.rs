@@ -29,8 +29,10 @@ pub async fn recreate_in_loop(run: RunContext) {
         let until_ms = run.until_ms.min(elapsed_ms() + (500 + run.below(3_000)) * run.plan.time_scale);
         let current = RunContext { topic: NAME, topic_id: Some(id), history: Arc::default(), until_ms, ..run.clone() };
         let producer = FIRST_PRODUCER + deleted_ids.len() as u32;
+        // A log with one batch has no journal entries of its own, so only a revocation hides those of the deleted one.
+        let writer = RunContext { until_ms: if deleted_ids.len() % 2 == 1 { 0 } else { until_ms }, ..current.clone() };
         tokio::join!(
-            records::produce(current.clone(), Producer::idempotent(producer, 0)),
+            records::produce(writer, Producer::idempotent(producer, 0)),
             records::consume(current.clone(), 0),
             records::sample_replicas(current.clone(), 0)
         );

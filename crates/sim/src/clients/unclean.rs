@@ -11,7 +11,8 @@ use tokio::time::{sleep, timeout};
 
 use super::reassignments::delete_records_request;
 use super::records::{
-    ProduceResult, batch, decode, fetch_request, first_partition, has_records, read_all, send, send_fetch,
+    ProduceResult, batch, decode, decode_batches, fetch_request, first_partition, has_records, read_all, send,
+    send_fetch,
 };
 use super::{Client, RETRY_BACKOFF, RunContext, configs, host_of, offsets, topics};
 use crate::plan::{FaultKind, Plan, Workload};
@@ -112,8 +113,8 @@ pub async fn delete_lost_records(run: RunContext) {
             client.use_leader(0).await;
             let data = send_fetch(&mut client, 0, offset, 0).await.ok_or("L1: the leader does not respond")?;
             if data.error_code == 0 {
-                match decode(0, &data.records.unwrap_or_default())?.last() {
-                    Some(((_, last), _)) => offset = last + 1,
+                match decode_batches(&data.records.unwrap_or_default())?.1 {
+                    Some(next) => offset = next,
                     None => return Ok(()),
                 }
                 continue;
@@ -173,6 +174,7 @@ pub async fn audit(run: &RunContext) {
     let run = RunContext { topic: TOPIC, ..run.clone() };
     let last = write_until_acked(&run).await;
     let start = run.history.lock().unclean.log_start;
+    let skippable = run.history.lock().unclean.skippable.clone();
     // The check is repeated because the high watermarks of the followers lag.
     run.eventually(async || {
         let mut first = None;
@@ -180,7 +182,8 @@ pub async fn audit(run: &RunContext) {
             let log = read_all(&mut Client::new(&run.only(&replica)), 0, start).await;
             let log = log.map_err(|error| format!("D17: a replica of {TOPIC}-0 is not readable: {error}"))?;
             run.report(run.history.lock().unclean.check(log.iter().map(|((_, offset), id)| (*offset, id.number))));
-            let has_gap = log.keys().zip(start..).any(|((_, offset), expected)| *offset != expected);
+            let end = log.keys().last().map_or(start, |(_, offset)| *offset);
+            let has_gap = (start..end).any(|offset| !log.contains_key(&(0, offset)) && !skippable.contains(&offset));
             if has_gap || log.values().all(|id| id.number != last) || *first.get_or_insert(log.clone()) != log {
                 return Err(format!("D6: {TOPIC}-0 has a gap, lacks record {last} or differs on {replica}: {log:?}"));
             }
