@@ -26,8 +26,7 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Returns the same errors as [`Log::truncate_to`]. A copy that would take more than half of the free disk space is
-    /// not attempted.
+    /// Returns the same errors as [`Log::truncate_to`]. A copy that would fill the disk is not attempted.
     pub fn save_records_from(&mut self, offset: Offset) -> Result<(), ChangeError> {
         if self.failed {
             return Err(ChangeError::Failed);
@@ -44,10 +43,13 @@ impl Log {
         let segments = self.shared.segments.load_full();
         let at = self.floor(offset);
         let point = self.truncation_point(offset)?;
+        if point.segment < at && point.end > self.log_start_offset() {
+            return self.truncate(offset, true);
+        }
         let from = if point.segment == at { point.position } else { 0 };
         let to = segments[at].size();
         let bytes = to.saturating_sub(from);
-        if bytes > SMALL_COPY_BYTES && disk.space(&self.shared.dir)?.free_bytes < 2 * bytes {
+        if bytes > SMALL_COPY_BYTES && disk.space(&self.shared.dir)?.free_bytes < bytes + bytes / 8 {
             let reason = format!("too little free disk space to save {bytes} bytes of records that the leader lacks");
             return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
         }

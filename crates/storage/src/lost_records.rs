@@ -21,7 +21,9 @@ use crate::walk::Walk;
 use crate::{names, summary};
 
 /// The unit in bytes that a disk writes atomically.
-const SECTOR_BYTES: u64 = 512;
+pub(crate) const SECTOR_BYTES: u64 = 512;
+/// The polynomial of CRC-32C in reversed bit order.
+const CRC_POLYNOMIAL: u32 = 0x82f6_3b78;
 
 impl Recoverer<'_> {
     /// Returns whether acknowledged records cannot be replicated again if recovery truncates them.
@@ -52,7 +54,7 @@ impl Recoverer<'_> {
         let is_untorn =
             each_chunk(&*file, position, aligned, is_written)? && each_chunk(&*file, aligned, to_position, is_written)?;
         let range = CorruptRange { segment, from_position: position, to_position, from_offset: offset, to_offset };
-        Ok(is_untorn.then_some(range))
+        Ok((is_untorn || has_one_flipped_bit(&*file, &range)?).then_some(range))
     }
 
     /// Replaces the corrupt ranges above the flushed part of the only copy, and skips the offsets that a lost journal
@@ -61,14 +63,14 @@ impl Recoverer<'_> {
         let mut lost = self.corrupt_ranges.clone();
         lost.retain(|range| self.flushed_offset() <= range.from_offset && range.from_offset < range.to_offset);
         self.report.lost_offsets = lost.iter().map(|range| range.from_offset..range.to_offset).collect();
-        for range in &lost {
-            if !self.can_skip(range, walk)? {
-                return Ok(false);
-            }
-        }
         let epoch_at = |offset| walk.epochs.at(offset).unwrap_or(LeaderEpoch(0));
-        for range in lost.iter().rev() {
-            self.replace_range(range, epoch_at(range.from_offset))?;
+        let mut has_replaced = false;
+        // A range that stays must not move to a new segment, so the earlier ones stay too.
+        while let Some(range) = lost.pop()
+            && self.can_skip(&range, walk)?
+        {
+            self.replace_range(&range, epoch_at(range.from_offset))?;
+            has_replaced = true;
         }
         let hidden_offsets = self.listing.hidden_offsets().unwrap_or(0).min(i32::MAX.into());
         if hidden_offsets > 0 {
@@ -77,7 +79,7 @@ impl Recoverer<'_> {
             replace_file(self.disk(), &path, &empty_batch(offsets.clone(), epoch_at(walk.end)))?;
             self.report.hidden_offsets = Some(offsets);
         }
-        Ok(!lost.is_empty() || hidden_offsets > 0)
+        Ok(has_replaced || hidden_offsets > 0)
     }
 
     /// Returns whether an empty batch can stand for `range`. It must not hide the marker of a transaction, because the
@@ -122,6 +124,19 @@ impl Recoverer<'_> {
         self.corrupt_ranges.retain(|other| other != range);
         corruption::write(disk, dir, &self.corrupt_ranges)
     }
+}
+
+/// Returns whether `range` is one batch whose CRC is off by exactly one flipped bit, even if its records contain zeros.
+fn has_one_flipped_bit(file: &dyn File, range: &CorruptRange) -> io::Result<bool> {
+    let positions = range.from_position..range.to_position;
+    let Some(header) = only_header(file, range.segment, positions)? else { return Ok(false) };
+    let mut batch = vec![0; (range.to_position - range.from_position) as usize];
+    read_exact_at(file, &mut batch, range.from_position)?;
+    let difference = crc_of(&batch) ^ header.crc;
+    // A CRC is linear, so the effect of a flip depends only on its distance from the end.
+    let effects =
+        std::iter::successors(Some(1_u32 << 31), |effect| Some((effect >> 1) ^ ((effect & 1) * CRC_POLYNOMIAL)));
+    Ok(effects.take(8 * batch.len()).any(|effect| effect == difference))
 }
 
 fn is_zero(bytes: &[u8]) -> bool {

@@ -8,11 +8,12 @@ use super::file::GROWTH_BYTES;
 use super::format::{
     self, Batch, Entry, FILE_HEADER_BYTES, Frame, Generation, PAGE_BYTES, Summary, UNIT_BYTES, UnsupportedVersion,
 };
+use crate::lost_records::SECTOR_BYTES;
 
 /// The most offsets that are assumed lost with a file or its end. A file cannot hold more uncompressed records.
 const MAX_LOST_OFFSETS: u64 = 1 << 24;
-/// The most wrong parity bytes with which the last block counts as corrupt. A torn write changes whole sectors.
-const MAX_CORRUPT_PARITY_BYTES: usize = 4;
+/// The longest run of wrong bytes with which the last block counts as corrupt. A torn write changes whole sectors.
+const MAX_CORRUPT_RUN_BYTES: usize = 16;
 
 /// The result of reading the journal's files.
 #[derive(Default)]
@@ -34,7 +35,7 @@ pub(super) struct LogEntries<'a> {
     pub durable_offset: Offset,
     /// Whether a corrupt block had batches of this log.
     pub has_lost_block: bool,
-    /// The end of this log's batches in a last block that is either torn or corrupt, or 0.
+    /// The end of this log's batches in a last block that may be torn but is probably corrupt, or 0.
     pub torn_offset: Offset,
     /// The part of [`Contents::unknown_offsets`] that precedes this log's last entry, and so cannot hide its end.
     pub passed_offsets: u64,
@@ -103,10 +104,12 @@ impl<'a> Contents<'a> {
             } else {
                 for (name, entry) in summarized {
                     match entry {
-                        Entry::End(end) => self.logs.entry(name).or_default().torn_offset = end.offset,
+                        Entry::End(end) if block.fits_one_page() => {
+                            self.logs.entry(name).or_default().torn_offset = end.offset
+                        }
                         // The log was flushed before its revocation was written.
                         Entry::Revocation => self.add_entry(name, entry, false),
-                        Entry::Batch(_) => {}
+                        Entry::Batch(_) | Entry::End(_) => {}
                     }
                 }
             }
@@ -138,12 +141,19 @@ impl<'a> Contents<'a> {
 }
 
 impl Block<'_> {
-    /// Returns whether the invalid entries of a file's last block differ too little from their parity to be torn.
+    /// Returns whether the invalid entries of a file's last block cannot be the result of a torn write.
     fn was_written_completely(&self, file: &[u8]) -> bool {
         let Some((end, summary)) = &self.summary else { return false };
         let Some(frame) = file.get(summary.position as usize..*end) else { return false };
-        let wrong = format::parity(&[frame]).into_iter().zip(summary.parity).filter(|(found, stored)| found != stored);
-        (1..=MAX_CORRUPT_PARITY_BYTES).contains(&wrong.count())
+        let wrong = format::parity(&[frame, &summary.parity]);
+        let is_only_run = |start| (MAX_CORRUPT_RUN_BYTES..UNIT_BYTES).all(|at| wrong[(start + at) % UNIT_BYTES] == 0);
+        // The valid summary shows that its own sector was written.
+        frame.len() < SECTOR_BYTES as usize || (wrong != [0; UNIT_BYTES] && (0..UNIT_BYTES).any(is_only_run))
+    }
+
+    /// Returns whether the summary starts in the block's first page. Disks reorder pages, but rarely their sectors.
+    fn fits_one_page(&self) -> bool {
+        self.summary.as_ref().is_some_and(|(at, summary)| (at - at % PAGE_BYTES) as u64 == summary.position)
     }
 }
 

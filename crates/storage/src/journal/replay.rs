@@ -57,10 +57,11 @@ pub(super) fn replay(disk: &dyn Disk, dir: &Path, random: &Random) -> io::Result
     if contents.is_corrupt {
         error!(dir = %dir.display(),
             "a part of the journal is corrupt or missing. If the machine lost power, this broker has lost the \
-             records in that part. The remaining files are kept as *.corrupt-*; check the disk");
+             records in that part. Unless the disk is full, the files are kept as *.corrupt-*; check the disk");
     }
 
-    let is_kept = contents.is_corrupt || replayed.iter().any(|log| log.has_conflict);
+    // Log recovery needs the reserved space that the replay has used, and the segments now have all intact batches.
+    let is_kept = (contents.is_corrupt && !disk.is_using_reserve()) || replayed.iter().any(|log| log.has_conflict);
     let extension = is_kept.then(|| format!("journal.corrupt-{:016x}", random.next_u64()));
     order.into_iter().try_for_each(|index| match &extension {
         Some(extension) if !stored[index].0.is_empty() => files[index].set_aside(disk, extension),
@@ -153,7 +154,11 @@ fn replay_log(disk: &dyn Disk, dir: &Path, log: &LogEntries<'_>, contents: &Cont
     } else if durable_offset > flushed {
         let has_all_markers = log.has_lost_block && contents.unknown_offsets == 0;
         let hint = if has_all_markers { Hint::MarkersRestored(durable_offset) } else { Hint::Durable(durable_offset) };
-        hint.write(disk, dir)?;
+        match hint.write(disk, dir) {
+            // A disk without free inodes must not prevent a start that has found nothing wrong.
+            Err(error) if is_disk_full(&error) && !log.has_lost_block && !replayed.has_hole => {}
+            written => written?,
+        }
     }
     let hidden_offsets = (contents.unknown_offsets - log.passed_offsets) as i64;
     let is_suspect = hidden_offsets > 0 || log.torn_offset > flushed || replayed.has_conflict;

@@ -123,6 +123,29 @@ fn flipped_bit_in_a_batch_that_was_never_journaled_is_not_a_torn_tail() {
 }
 
 #[test]
+fn flipped_bit_in_a_batch_of_zeros_is_not_a_torn_tail() {
+    let mut directory = Directory::started();
+    let mut builder = BatchBuilder::new().base_offset(Offset(1)).leader_epoch(LeaderEpoch(0));
+    builder.push(NOW, None, Some(&[0; 2_000]), &[]);
+    append_bytes(&mut directory.logs[0], &builder.build().expect("build the batch"));
+    directory.append(0, 10);
+    sync(&mut directory.logs[0]);
+    assert_eq!(recover(corrupted(&directory, SEGMENT, |file| file[700] ^= 4))[0], (vec![0, 2], 3));
+}
+
+#[test]
+fn last_block_is_torn_if_it_lacks_a_page_and_corrupt_if_a_few_bytes_differ() {
+    let mut directory = Directory::started();
+    (0..LOGS).for_each(|index| drop(directory.append(index, 3_000)));
+    directory.commit();
+    for (wrong_bytes, is_corrupt) in [(PAGE_BYTES, false), (12, true)] {
+        let disk = || corrupted(&directory, FILE_NAMES[0], |file| file[block(1)..][..wrong_bytes].fill(0));
+        assert_eq!(open_replica(&disk()).is_suspect(), is_corrupt);
+        assert_eq!(recover(disk())[0], (vec![0], 1 + i64::from(is_corrupt)));
+    }
+}
+
+#[test]
 fn recovery_from_a_corrupt_journal_survives_every_power_loss() {
     let disk = corrupted(&written(), FILE_NAMES[0], |file| [0, 3].iter().for_each(|at| file[block(*at) + 99] ^= 1));
     disk.record();
@@ -157,6 +180,14 @@ fn marker_in_a_corrupt_block_still_ends_its_transaction() {
     assert_eq!(recover(disk.clone())[0], (vec![0, 1, 3, 4], 5));
     let log = Directory::open(disk).logs.remove(0);
     assert!(!log.has_unreliable_transactions() && log.last_stable_offset(Offset(5)) == 4);
+
+    // After a loss of unknown extent, the range may hide a marker. No offset is reused even then.
+    let disk = corrupted(&directory, FILE_NAMES[0], |file| {
+        file[block(1)..block(2)].fill(0);
+        file.truncate(block(3));
+    });
+    let log = Directory::open(disk).logs.remove(0);
+    assert!(log.has_unreliable_transactions() && log.log_end_offset() > 5);
 }
 
 #[test]
