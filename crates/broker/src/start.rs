@@ -10,7 +10,6 @@ use chronik_env::Env;
 use chronik_env::net::BoxFuture;
 use chronik_env::task::blocking;
 use chronik_metadata::Image;
-use chronik_metadata::image::MIN_INSYNC_REPLICAS;
 use chronik_quorum::ControllerHandle;
 use tokio::sync::watch;
 use tracing::{error, info};
@@ -81,7 +80,7 @@ impl Broker {
         config: BrokerConfig,
         stopping: watch::Sender<bool>,
     ) -> Result<Arc<Broker>, StartError> {
-        let min_insync_replicas = settings.setting(MIN_INSYNC_REPLICAS).map(|_| config.min_insync_replicas);
+        let min_insync_replicas = config.min_insync_replicas;
         let node = phases::listen(env, settings, &config, Stop::new(&stopping)).await?;
         let (metadata, epochs) = node.join_cluster(&config).await?;
         let components = node.assemble(metadata.controller, metadata.node, epochs.current, loggers);

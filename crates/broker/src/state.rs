@@ -32,6 +32,8 @@ pub(crate) enum Session {
     #[default]
     New,
     Active,
+    /// The broker is unfenced and can follow, but other brokers cannot connect to it.
+    Unreachable,
     /// The broker is fenced. It keeps its clients, because its metadata sends them to the new leaders.
     Fenced,
     /// The broker is fenced because its disk is full, slow or failed. Its metadata cannot advance, so it turns clients
@@ -51,6 +53,7 @@ pub(crate) enum Event {
         now_ms: u64,
         is_fenced: bool,
         is_fenced_for_disk: bool,
+        is_unreachable: bool,
         is_fenced_locally: bool,
     },
     HeartbeatUnanswered {
@@ -86,7 +89,7 @@ impl BrokerState {
         let before = (self.phase, self.session, self.fatal_error.is_some());
         match event {
             Event::Enter(phase) => self.phase = self.phase.max(phase),
-            Event::HeartbeatAnswered { now_ms, is_fenced, is_fenced_for_disk, is_fenced_locally } => {
+            Event::HeartbeatAnswered { now_ms, is_fenced, is_fenced_for_disk, is_unreachable, is_fenced_locally } => {
                 self.unanswered_since_ms = None;
                 self.stale_since_ms = (is_fenced && !is_fenced_locally).then(|| self.stale_since_ms.unwrap_or(now_ms));
                 self.was_unfenced |= !is_fenced;
@@ -97,6 +100,8 @@ impl BrokerState {
                     Session::FencedForDisk
                 } else if has_timed_out(self.stale_since_ms, now_ms) {
                     Session::Isolated
+                } else if !is_fenced && is_unreachable {
+                    Session::Unreachable
                 } else if !is_fenced {
                     Session::Active
                 } else if self.was_unfenced {
@@ -134,6 +139,7 @@ impl BrokerState {
             (Phase::ShuttingDown, _) | (Phase::PendingControlledShutdown, Session::Fenced) => Some("shutting down"),
             (_, Session::Isolated) => Some("isolated from the rest of the cluster"),
             (_, Session::FencedForDisk) => Some("fenced because the disk is full, slow or failed"),
+            (_, Session::Unreachable) => Some("other brokers cannot connect to this broker"),
             (_, Session::Fenced) => Some("fenced by the controller"),
             (_, Session::New | Session::Active) => None,
         }
@@ -178,7 +184,13 @@ mod tests {
     use super::*;
 
     fn answered(now_ms: u64, is_fenced: bool, is_fenced_locally: bool) -> Event {
-        Event::HeartbeatAnswered { now_ms, is_fenced, is_fenced_for_disk: false, is_fenced_locally }
+        Event::HeartbeatAnswered {
+            now_ms,
+            is_fenced,
+            is_fenced_for_disk: false,
+            is_unreachable: false,
+            is_fenced_locally,
+        }
     }
 
     fn running() -> BrokerState {

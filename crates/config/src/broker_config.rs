@@ -166,8 +166,8 @@ pub struct BrokerConfig {
     pub max_fetch_sessions: usize,
     /// `max.request.partition.size.limit`: the maximum number of partitions in a DescribeTopicPartitions response.
     pub max_request_partition_size_limit: usize,
-    /// `min.insync.replicas`, the default for topics that do not override it.
-    pub min_insync_replicas: usize,
+    /// `min.insync.replicas`, the default for topics that do not override it, or `None` if it is not set.
+    pub min_insync_replicas: Option<usize>,
     /// `auto.create.topics.enable`
     pub auto_create_topics_enable: bool,
     /// `delete.topic.enable`
@@ -349,7 +349,9 @@ impl BrokerConfig {
             metadata_read_quorum: settings.bool("metadata.read.quorum"),
             max_fetch_sessions: get_usize(settings, "max.incremental.fetch.session.cache.slots"),
             max_request_partition_size_limit: get_usize(settings, "max.request.partition.size.limit"),
-            min_insync_replicas: get_usize(settings, "min.insync.replicas"),
+            min_insync_replicas: settings
+                .setting("min.insync.replicas")
+                .map(|_| get_usize(settings, "min.insync.replicas")),
             auto_create_topics_enable: settings.bool("auto.create.topics.enable"),
             delete_topic_enable: settings.bool("delete.topic.enable"),
             num_partitions: settings.int("num.partitions"),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::key::{ConfigType, Key, UpdateMode};
 use crate::layer::ConfigOrigin;
-use crate::settings::{Setting, Settings};
+use crate::settings::{MIN_INSYNC_REPLICAS, Setting, Settings};
 use crate::table;
 use crate::topic_config::inherited_value;
 use crate::value::Value;
@@ -194,11 +194,12 @@ pub fn describe_broker(settings: &Settings) -> Vec<DescribedConfig> {
     all.into_values().collect()
 }
 
-/// Describes the dynamic cluster-wide defaults, sorted by name. Omits synonyms from all other sources.
+/// Describes the dynamic cluster-wide defaults, sorted by name. Omits synonyms from all other sources. As in
+/// Kafka, `min.insync.replicas` is listed even if it is not set.
 pub fn describe_cluster_defaults(settings: &Settings) -> Vec<DescribedConfig> {
     let is_cluster_default = |source| source == ConfigSource::DynamicDefaultBroker;
     let mut all = describe_broker(settings);
-    all.retain(|described| is_cluster_default(described.source));
+    all.retain(|described| is_cluster_default(described.source) || described.name == MIN_INSYNC_REPLICAS);
     all.iter_mut().for_each(|described| described.synonyms.retain(|synonym| is_cluster_default(synonym.source)));
     all
 }

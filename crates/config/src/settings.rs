@@ -69,18 +69,20 @@ impl Settings {
     /// broker's settings in `broker`. Skips unknown, read-only and invalid entries, which a newer version may have
     /// written.
     ///
-    /// As in Kafka, `min.insync.replicas` always has a cluster-wide value and never a per-broker value (KIP-966).
+    /// As in Kafka, a value of `min.insync.replicas` is always cluster-wide and never per broker (KIP-966).
     pub fn with_dynamic<'a>(
         &self,
         cluster: impl IntoIterator<Item = (&'a str, &'a str)>,
         broker: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Settings {
         let mut settings = self.clone();
-        settings.put_dynamic(
-            MIN_INSYNC_REPLICAS,
-            &self.int(MIN_INSYNC_REPLICAS).to_string(),
-            ConfigOrigin::ClusterDynamic,
-        );
+        // A static value that is below the default applies only after it has been stored in the metadata.
+        if self.setting(MIN_INSYNC_REPLICAS).is_some() {
+            match self.int(MIN_INSYNC_REPLICAS) {
+                1 => _ = settings.configured.remove(MIN_INSYNC_REPLICAS),
+                value => settings.put_dynamic(MIN_INSYNC_REPLICAS, &value.to_string(), ConfigOrigin::ClusterDynamic),
+            }
+        }
         for (name, text) in cluster {
             settings.put_dynamic(name, text, ConfigOrigin::ClusterDynamic);
         }
@@ -223,7 +225,7 @@ fn type_mismatch(name: &str, expected: &str, found: &Option<Value>) -> ! {
 
 /// The one dynamic setting that cannot be set per broker. The controller and all partition leaders must use the same
 /// value to track eligible leader replicas (KIP-966).
-const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+pub(crate) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 /// Validates a dynamic update of one broker setting (KIP-226, KIP-339). `for_all_brokers` is true for a cluster-wide
 /// default.

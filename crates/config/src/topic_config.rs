@@ -94,8 +94,8 @@ pub struct TopicConfig {
     pub min_cleanable_dirty_ratio: f64,
     /// Minimum age of a record before compaction can remove it.
     pub min_compaction_lag_ms: i64,
-    /// Minimum ISR size for accepting `acks=all` writes.
-    pub min_insync_replicas: i32,
+    /// Minimum ISR size for accepting `acks=all` writes, or `None` if it depends on the replication factor.
+    pub min_insync_replicas: Option<usize>,
     /// The size limit of each partition, or -1 for no limit.
     pub retention_bytes: i64,
     /// The retention time, or -1 for no limit.
@@ -140,7 +140,7 @@ impl TopicConfig {
             message_timestamp_after_max_ms: resolver.long("message.timestamp.after.max.ms"),
             min_cleanable_dirty_ratio: resolver.ratio("min.cleanable.dirty.ratio"),
             min_compaction_lag_ms: resolver.long("min.compaction.lag.ms"),
-            min_insync_replicas: resolver.int("min.insync.replicas"),
+            min_insync_replicas: resolver.min_insync_replicas(),
             retention_bytes: resolver.long("retention.bytes").max(-1),
             retention_ms: resolver.long("retention.ms").max(-1),
             segment_bytes: resolver.segment_bytes(),
@@ -178,6 +178,12 @@ impl Resolver<'_> {
         let key = table::topic_key(name).expect("the topic setting should be in the settings table");
         let override_value = self.overrides.get(name).and_then(|text| key.parse(text).ok());
         override_value.or_else(|| inherited_value(self.broker, key)).expect("the topic setting should have a default")
+    }
+
+    fn min_insync_replicas(&self) -> Option<usize> {
+        let name = "min.insync.replicas";
+        let is_set = self.overrides.contains_key(name) || self.broker.setting(name).is_some();
+        is_set.then(|| self.size(name) as usize)
     }
 
     /// Returns `internal.segment.bytes` if it is valid, or else `segment.bytes`. Kafka's tests use the internal setting

@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use chronik_protocol::min_isr::MinIsr;
 use chronik_protocol::types::{BrokerId, PartitionId};
 
 use crate::image::{Image, MIN_INSYNC_REPLICAS, Partition, Topic};
@@ -49,9 +50,9 @@ pub fn keeps_majority(voters: &[(BrokerId, bool)], node: BrokerId) -> bool {
 
 impl Image {
     /// Returns a topic's `min.insync.replicas`, or `default` if the topic does not set it.
-    pub fn min_insync_replicas_or(&self, topic: &str, default: usize) -> usize {
+    pub fn min_insync_replicas_or(&self, topic: &str, default: Option<usize>) -> MinIsr {
         let configured = self.topic_configs(topic).get(MIN_INSYNC_REPLICAS);
-        configured.and_then(|value| value.trim().parse().ok()).unwrap_or(default)
+        MinIsr(configured.and_then(|value| value.trim().parse().ok()).or(default))
     }
 
     /// Returns the partitions whose replica on `node` is not in the ISR, except those to which a reassignment is adding
@@ -63,12 +64,17 @@ impl Image {
 
     /// Returns the partitions that become unavailable if `node` stops now. `default_min_isr` applies to the topics that
     /// do not set `min.insync.replicas`.
-    pub fn stop_effects(&self, node: BrokerId, default_min_isr: usize) -> Vec<(&Topic, PartitionId, StopEffect)> {
+    pub fn stop_effects(
+        &self,
+        node: BrokerId,
+        default_min_isr: Option<usize>,
+    ) -> Vec<(&Topic, PartitionId, StopEffect)> {
         let mut effects = Vec::new();
         for topic in self.topics() {
             let min_isr = self.min_insync_replicas_or(topic.name(), default_min_isr);
             for (index, partition) in topic.indexed_partitions().filter(|(_, p)| p.isr().contains(&node)) {
-                let effect = StopEffect::of(partition.isr().len(), partition.replication_factor(), min_isr);
+                let replicas = partition.replication_factor();
+                let effect = StopEffect::of(partition.isr().len(), replicas, min_isr.of(replicas));
                 effects.extend(effect.map(|effect| (topic, index, effect)));
             }
         }

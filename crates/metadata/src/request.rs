@@ -5,6 +5,7 @@
 
 mod compaction;
 mod groups;
+mod heartbeats;
 mod log_reports;
 mod security;
 mod size;
@@ -19,6 +20,7 @@ pub use self::compaction::{CompactedReplica, ReportCompaction};
 pub use self::groups::{
     CommitOffsets, DeleteOffsets, NewOffset, RemoveGroups, StoreConsumerGroup, StoreGroup, WriteLimits,
 };
+pub use self::heartbeats::{BrokerHeartbeat, DiskState, HeartbeatResponse, SyncLatency, UnreachableBroker};
 pub use self::log_reports::{LogReport, LogSummary, LogTrust, ReportLogs};
 pub use self::security::{
     AclFilter, AlterQuotas, AlterScramCredentials, ChangeDelegationToken, CreateAcls, CreateDelegationToken,
@@ -37,7 +39,6 @@ use crate::error::{
 };
 use crate::feature_level::base_level;
 pub use crate::image::ConfigResource;
-use crate::image::Fingerprint;
 use crate::record::{AclRecord, DelegationTokenRecord, Endpoint, QuorumMember};
 
 /// Upper bounds on the size of the cluster metadata.
@@ -583,84 +584,6 @@ pub struct RegisterBroker {
 pub struct RegisteredBroker {
     /// The broker epoch, which increases each time the broker with this ID restarts and registers again.
     pub broker_epoch: i64,
-}
-
-/// A broker's periodic heartbeat, which reports its metadata offset and desired state to the controller (KIP-631).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BrokerHeartbeat {
-    /// The broker ID.
-    pub broker_id: BrokerId,
-    /// The broker epoch from the registration.
-    pub broker_epoch: i64,
-    /// The offset of the last metadata image that the broker has applied.
-    pub metadata_offset: Offset,
-    /// Whether the broker wants to be fenced because it is not ready to serve clients.
-    pub want_fence: bool,
-    /// Whether the broker requests a controlled shutdown.
-    pub want_shut_down: bool,
-    /// The offset and hash of one of the broker's recent metadata images, used to detect that its metadata differs from
-    /// that of other nodes.
-    #[serde(default)]
-    pub fingerprint: Option<Fingerprint>,
-    /// The state of the broker's disk.
-    #[serde(default)]
-    pub disk: DiskState,
-    /// The latency of the broker's recent fsyncs.
-    #[serde(default)]
-    pub sync_latency: SyncLatency,
-    /// The highest feature level that the broker supports.
-    #[serde(default = "base_level")]
-    pub supported_level: u32,
-}
-
-/// The range of a broker's fsync latency over the last four seconds. An fsync that has not returned counts with its
-/// age.
-///
-/// The controller compares one broker's `sustained_ms` with the `peak_ms` of the others. If all disks slow down at
-/// once, every peak rises four seconds before any sustained latency does, so no broker stands out.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SyncLatency {
-    /// The lowest latency in milliseconds if the disk is slow (`log.dirs.slow.sync.ms`), and otherwise 0.
-    pub sustained_ms: u64,
-    /// The highest latency in milliseconds.
-    pub peak_ms: u64,
-}
-
-/// The state of a broker's disk, ordered from best to worst.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum DiskState {
-    /// The disk accepts all writes.
-    #[default]
-    Writable,
-    /// Free space is below `log.dirs.min.free.bytes`. The broker replicates as a follower but rejects produce requests,
-    /// and its leaderships move to other brokers.
-    Low,
-    /// The disk is full. The broker is fenced, because leaders would otherwise wait for it to replicate.
-    Full,
-    /// The disk has failed and accepts no further writes.
-    Failed,
-}
-
-/// The controller's response to a [`BrokerHeartbeat`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HeartbeatResponse {
-    /// Whether the broker has applied the metadata up to its own registration.
-    pub is_caught_up: bool,
-    /// Whether the broker is fenced in the committed metadata.
-    pub is_fenced: bool,
-    /// Whether the controlled shutdown is complete: the broker is fenced, and all serving brokers have applied that
-    /// change.
-    pub should_shut_down: bool,
-    /// The metadata hash that a majority of nodes reported for the same offset, if it differs from the broker's own
-    /// hash. The broker's metadata has then diverged.
-    #[serde(default)]
-    #[serde(rename = "differs_from")]
-    pub majority_fingerprint: Option<Fingerprint>,
-    /// Whether the controller is fencing the broker because its disk is full, slow or failed. The response carries this
-    /// because the broker may be unable to write the fencing record to its own metadata log.
-    #[serde(default)]
-    #[serde(rename = "is_relieved")]
-    pub is_fenced_for_disk: bool,
 }
 
 /// A request from a partition leader to change the ISR (KIP-497).

@@ -46,6 +46,12 @@ faults! {
     ElectionIgnoresLogs,
     /// A replica that knows that it lacks records does not report that, so it stays in the ISR and can lead.
     IncompleteReplicaLeads,
+    /// The default `min.insync.replicas` is 1, so the last running replica acknowledges records that only it has.
+    SoleReplicaAcknowledges,
+    /// The time for which a partition was idle counts as the lag of its followers.
+    IdleTimeCountsAsLag,
+    /// The controller ignores reports that followers cannot connect to a leader.
+    UnreachableLeaderStays,
     /// A replica removes expired tombstones although another replica has not compacted past them.
     TombstonesRemovedEarly,
     /// A follower keeps records that it replicated before the leader removed tombstones that the follower lacks.

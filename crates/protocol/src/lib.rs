@@ -44,6 +44,7 @@ pub mod frame;
 pub mod id;
 pub mod marker;
 pub mod messages;
+pub mod min_isr;
 pub mod peer;
 pub mod records;
 pub mod replica_image;

@@ -74,8 +74,9 @@ impl Leader {
     /// Returns an AlterPartition request if the ISR should shrink or expand, or if an earlier request must be retried.
     /// Returns `None` while a change is pending. The caller passes the result to [`Leader::on_alter_isr_response`].
     ///
-    /// Call this after each follower fetch, and at intervals of half `max_lag_ms` (`replica.lag.time.max.ms`).
+    /// Call this after each follower fetch, and at intervals well below `max_lag_ms` (`replica.lag.time.max.ms`).
     pub fn maybe_alter_isr(&mut self, now_ms: i64, max_lag_ms: i64) -> Option<AlterPartition> {
+        self.followers.iter_mut().for_each(|follower| follower.start_lag(now_ms));
         match &self.isr_change {
             IsrChange::InFlight(_) | IsrChange::AwaitingImage => return None,
             IsrChange::Unknown(request) => {

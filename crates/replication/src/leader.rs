@@ -2,6 +2,7 @@
 //! and which writes can be acknowledged.
 
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::min_isr::MinIsr;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::isr::{Assignment, IsrChange, followers};
@@ -114,7 +115,7 @@ pub struct Leader {
     /// The high watermark. It never decreases, and every member of the maximal ISR (committed or proposed) has flushed
     /// up to it, except for records that are deleted.
     pub(crate) high_watermark: Offset,
-    min_insync_replicas: i32,
+    min_insync_replicas: MinIsr,
     /// The replication factor, which is the upper bound on the effective `min.insync.replicas`. See
     /// [`Assignment::replication_factor`].
     pub(crate) replication_factor: i32,
@@ -136,7 +137,7 @@ impl Leader {
         assignment: &Assignment<'_>,
         log: &LogState,
         high_watermark: Offset,
-        min_insync_replicas: i32,
+        min_insync_replicas: MinIsr,
         now_ms: i64,
     ) -> Self {
         assert!(log.flushed <= log.end, "flushed offset {} is beyond the log end offset {}", log.flushed, log.end);
@@ -215,8 +216,7 @@ impl Leader {
     /// Returns [`NotEnoughReplicas`] if `acks` is [`Acks::All`] and the committed ISR is smaller than both
     /// `min.insync.replicas` and the replication factor.
     pub fn check_in_sync(&self, acks: Acks) -> Result<(), NotEnoughReplicas> {
-        // If the replication factor is below `min.insync.replicas`, all replicas are required.
-        let needed = self.min_insync_replicas.min(self.replication_factor);
+        let needed = self.min_insync_replicas.of(self.replication_factor as usize) as i32;
         // Proposed ISR members do not count, because the controller may reject them.
         let in_sync = self.followers.iter().filter(|f| f.in_sync).count() as i32 + 1;
         if acks == Acks::All && in_sync < needed {
@@ -226,7 +226,7 @@ impl Leader {
     }
 
     /// Updates `min.insync.replicas` and returns whether the high watermark advanced.
-    pub fn set_min_insync_replicas(&mut self, min_insync_replicas: i32) -> bool {
+    pub fn set_min_insync_replicas(&mut self, min_insync_replicas: MinIsr) -> bool {
         self.min_insync_replicas = min_insync_replicas;
         self.maybe_advance_high_watermark()
     }
@@ -234,6 +234,7 @@ impl Leader {
     /// Records that the log end offset has advanced to `end`. The new records are not flushed yet.
     pub fn on_append(&mut self, end: Offset) {
         assert!(end >= self.log_end, "the log end offset decreased from {} to {end}", self.log_end);
+        self.followers.iter_mut().for_each(|follower| follower.before_append(self.log_end));
         self.log_end = end;
     }
 

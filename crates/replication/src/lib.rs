@@ -15,6 +15,7 @@
 //! The high watermark advances once every in-sync replica has flushed the records:
 //!
 //! ```
+//! use chronik_protocol::min_isr::MinIsr;
 //! use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 //! use chronik_replication::{Acks, Assignment, EpochEnd, FetchPosition, Leader, LogState, Registration, ReplicaFetch};
 //!
@@ -22,7 +23,7 @@
 //! let replicas = &[BrokerId(1), BrokerId(2)];
 //! let assignment = Assignment { leader_epoch, partition_epoch: 0, replicas, replication_factor: 2, isr: replicas };
 //! let log = LogState { start, end: start, flushed: start, last_epoch: LeaderEpoch::UNKNOWN };
-//! let mut leader = Leader::new(BrokerId(1), &assignment, &log, start, 2, 0);
+//! let mut leader = Leader::new(BrokerId(1), &assignment, &log, start, MinIsr::DEFAULT, 0);
 //!
 //! leader.on_append(end);
 //! leader.on_flush(end);

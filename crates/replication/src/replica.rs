@@ -1,5 +1,6 @@
 //! The leader's view of one follower's replication progress.
 
+use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::types::{BrokerId, Offset};
 
 /// The sentinel used as the last caught-up time of a follower that has never caught up. It is earlier than any real
@@ -26,6 +27,8 @@ pub(crate) struct Replica {
     is_keeping_up: bool,
     /// The latest time, in milliseconds, at which the follower is known to have had the leader's entire log.
     caught_up_ms: i64,
+    /// Whether the follower had the leader's entire log until an append that `caught_up_ms` does not reflect yet.
+    was_caught_up_at_append: bool,
     last_fetch_ms: i64,
     log_end_at_last_fetch: Offset,
 }
@@ -44,6 +47,7 @@ impl Replica {
             eligible: false,
             is_keeping_up: false,
             caught_up_ms: if in_sync { now_ms } else { NEVER_CAUGHT_UP },
+            was_caught_up_at_append: false,
             last_fetch_ms: now_ms,
             log_end_at_last_fetch: Offset::MAX,
         }
@@ -54,6 +58,7 @@ impl Replica {
     /// Under continuous writes, a fetch never reaches the current log end offset. A follower that reaches the log end
     /// offset of its previous fetch therefore counts as caught up at the time of that previous fetch.
     pub(crate) fn on_fetch(&mut self, offset: Offset, log_end: Offset, now_ms: i64) {
+        self.start_lag(now_ms);
         self.is_keeping_up = offset >= log_end.min(self.log_end_at_last_fetch);
         if offset >= log_end {
             self.caught_up_ms = self.caught_up_ms.max(now_ms);
@@ -63,6 +68,20 @@ impl Replica {
         self.flushed = offset;
         self.last_fetch_ms = now_ms;
         self.log_end_at_last_fetch = log_end;
+    }
+
+    /// Records that the leader is about to append at `log_end`. A follower that has reached that offset is caught up
+    /// until now, however old its last fetch is, because a fetch session omits idle partitions (KIP-227).
+    pub(crate) fn before_append(&mut self, log_end: Offset) {
+        self.was_caught_up_at_append |= self.flushed >= log_end && !is_injected(Fault::IdleTimeCountsAsLag);
+    }
+
+    /// Starts measuring the lag at `now_ms` if the follower has fallen behind since the last call. This keeps the clock
+    /// out of the append path.
+    pub(crate) fn start_lag(&mut self, now_ms: i64) {
+        if std::mem::take(&mut self.was_caught_up_at_append) {
+            self.caught_up_ms = self.caught_up_ms.max(now_ms);
+        }
     }
 
     /// Returns whether the follower has been behind the leader's log end offset for more than `max_lag_ms`.

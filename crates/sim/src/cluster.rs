@@ -303,7 +303,7 @@ impl Cluster {
 
     /// Ends the broker's process without changing its links. After a process crash the operating system closes the
     /// broker's connections, whereas after a power loss the machine does not respond until the broker is booted.
-    pub(crate) fn kill(&mut self, node: usize, mode: CrashMode) {
+    pub fn kill(&mut self, node: usize, mode: CrashMode) {
         match mode {
             CrashMode::Process => self.network.close_sockets(node),
             _ => self.network.power_off(node),
@@ -405,7 +405,8 @@ impl Cluster {
         self.set_link(other, one, Link::Up);
     }
 
-    fn set_link(&self, from: &str, to: &str, link: Link) {
+    /// Sets the state of the link from one host to another.
+    pub fn set_link(&self, from: &str, to: &str, link: Link) {
         let host = |name| self.network.host(name).unwrap_or_else(|| panic!("there is no host {name}"));
         self.network.set_link(host(from), host(to), link);
     }

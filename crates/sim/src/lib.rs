@@ -43,5 +43,6 @@ pub mod threads;
 mod trace;
 mod watchdog;
 
+pub use network::Link;
 pub use simulation::{SimulationResult, run};
 pub use trace::LogSites;

@@ -37,9 +37,19 @@ type SocketId = usize;
 /// The state of one direction of the link between two hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Link {
+    /// Packets arrive after a short random latency.
     Up,
-    Slow { latency_ms: u64 },
+    /// Packets arrive late.
+    Slow {
+        /// The one-way latency in milliseconds.
+        latency_ms: u64,
+    },
+    /// Packets are dropped.
     Down,
+    /// A firewall drops the packets of the connections that the sender opens. Those that the receiver opens still work.
+    Blocked,
+    /// Like `Blocked`, but the firewall responds to each packet with a reset.
+    Rejected,
 }
 
 pub struct Network(Mutex<State>);
@@ -241,7 +251,14 @@ impl State {
     }
 
     fn link_of(&self, id: SocketId) -> Link {
-        self.links.get(&(self.sockets[id].host, self.sockets[id ^ 1].host)).copied().unwrap_or(Link::Up)
+        let from = |id: SocketId| self.links.get(&(self.sockets[id].host, self.sockets[id ^ 1].host)).copied();
+        // The socket that opened a connection has the even index.
+        match (from(id & !1), from(id)) {
+            (Some(Link::Blocked), _) => Link::Down,
+            (Some(Link::Rejected), _) => Link::Rejected,
+            (_, None | Some(Link::Blocked | Link::Rejected)) => Link::Up,
+            (_, Some(link)) => link,
+        }
     }
 
     fn send(&mut self, id: SocketId, packet: Packet) {
@@ -260,12 +277,14 @@ impl State {
 
     /// Delivers a socket's first packet if it is due, or schedules its retransmission.
     fn transmit(&mut self, id: SocketId) {
-        let (is_down, has_power) = (self.link_of(id) == Link::Down, self.hosts[self.sockets[id ^ 1].host].has_power);
+        let link = self.link_of(id);
+        let has_power = self.hosts[self.sockets[id ^ 1].host].has_power;
         let socket = &mut self.sockets[id];
         let Some((_, packet)) = socket.outgoing.pop_front_if(|(due_ms, _)| *due_ms <= elapsed_ms()) else { return };
         match packet {
             Packet::Syn if !has_power => socket.fail(ErrorKind::HostUnreachable),
-            _ if is_down || !has_power => {
+            _ if link == Link::Rejected => self.receive(id, Packet::Reset),
+            _ if link == Link::Down || !has_power => {
                 socket.backoff_ms = (2 * socket.backoff_ms).clamp(RETRANSMIT_MS[0], RETRANSMIT_MS[1]);
                 socket.outgoing.push_front((elapsed_ms() + socket.backoff_ms, packet));
             }

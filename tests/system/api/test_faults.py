@@ -67,7 +67,7 @@ def add_group_of_both_topics(cluster: Cluster, coordinator: Node) -> str:
 
 
 def test_frozen_node_is_unreachable_and_delays_responses_only_briefly(start_cluster):
-    cluster = start_cluster(nodes=3)
+    cluster = start_cluster(nodes=3, settings=SHORT_TIMEOUTS)
     RawClient(cluster).wait_for_voters()
     victim, survivor = cluster.others(cluster.controller())
     api = prepare(cluster, victim, survivor)

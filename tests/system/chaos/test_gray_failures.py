@@ -12,7 +12,7 @@ from kafka.protocol.consumer import JoinGroupRequest, SyncGroupRequest
 
 from system.chaos.application import PARTITIONS, Application
 from system.harness import wire
-from system.harness.cluster import results
+from system.harness.cluster import SHORT_TIMEOUTS, results
 from system.harness.process import TIMEOUT_S
 from system.harness.produce import wait_for_acks
 from system.harness.shim import LOOKUP_FAILURE, delay_lookups
@@ -42,7 +42,7 @@ def test_cut_link_blocks_every_listener_between_two_nodes_but_no_client(start_cl
 
 
 def test_commands_do_not_believe_an_isolated_bootstrap_server(start_cluster):
-    cluster = start_cluster(nodes=3, namespaces=True)
+    cluster = start_cluster(3, SHORT_TIMEOUTS, namespaces=True)
     cluster.create_topic("t")
     isolated = cluster.controller()
     for other in cluster.others(isolated):
@@ -71,7 +71,7 @@ def test_commands_do_not_believe_an_isolated_bootstrap_server(start_cluster):
 
 @pytest.mark.parametrize("heals_late", [False, True], ids=["after fencing", "after isolation"])
 def test_clients_leave_a_node_whose_partition_heals_in_one_direction(start_cluster, heals_late):
-    cluster, read = start_cluster(nodes=3, namespaces=True), set[bytes | None]()
+    cluster, read = start_cluster(3, SHORT_TIMEOUTS, namespaces=True), set[bytes | None]()
     controller = cluster.controller()
     node = cluster.others(controller)[0]
     others = [other.number for other in cluster.others(node)]

@@ -73,9 +73,9 @@ impl PartitionCounts {
         counts
     }
 
-    pub(super) fn add(&mut self, view: &View, topic: &Topic, default_min_isr: usize) {
+    pub(super) fn add(&mut self, view: &View, topic: &Topic, default_min_isr: Option<usize>) {
         let min_isr = |state: &Partition| {
-            view.image.min_insync_replicas_or(topic.name(), default_min_isr).min(state.replication_factor())
+            view.image.min_insync_replicas_or(topic.name(), default_min_isr).of(state.replication_factor())
         };
         for state in topic.partitions() {
             self.total += 1;

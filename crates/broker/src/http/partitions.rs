@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use chronik_metadata::Partition;
+use chronik_protocol::min_isr::MinIsr;
 
 use super::exposition::{Exposition, MetricType};
 use super::scrape::Scrape;
@@ -15,8 +16,8 @@ pub(super) fn is_under_replicated(partition: &Partition) -> bool {
 }
 
 /// Returns the number of in-sync replicas beyond those that `acks=all` writes need. It is negative if they fail.
-fn spare_replicas(partition: &Partition, min_isr: usize) -> isize {
-    partition.isr().len() as isize - min_isr.min(partition.replication_factor()) as isize
+fn spare_replicas(partition: &Partition, min_isr: MinIsr) -> isize {
+    partition.isr().len() as isize - min_isr.of(partition.replication_factor()) as isize
 }
 
 /// Writes the counts over all partitions that this broker leads, which `metrics.max.partitions` does not limit.
@@ -60,7 +61,7 @@ pub(super) fn write_details(text: &mut Exposition, scrape: &Scrape<'_>, snapshot
     );
     write_traffic(text, snapshot, &scrape.broker.partitions.metrics().other_topics);
     write_logs(text, snapshot);
-    let mut write_if_leader = |name: &str, help: &str, value: fn(&Partition, usize) -> usize| {
+    let mut write_if_leader = |name: &str, help: &str, value: fn(&Partition, MinIsr) -> usize| {
         text.family(&format!("kafka_cluster_partition_{name}"), MetricType::Gauge, help);
         write_partitions(text, snapshot, |topic, row| scrape.leads(row.state).then(|| value(row.state, topic.min_isr)));
     };

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use chronik_metadata::{Image, Partition, Topic};
+use chronik_protocol::min_isr::MinIsr;
 use chronik_protocol::types::BrokerId;
 
 use super::exposition::{Exposition, Format};
@@ -21,7 +22,7 @@ pub(super) struct Scrape<'a> {
     pub(super) node_id: BrokerId,
     pub(super) is_controller: bool,
     pub(super) session: Session,
-    default_min_isr: usize,
+    default_min_isr: Option<usize>,
 }
 
 /// Returns the body of a `GET /metrics` response. May block on disk I/O.
@@ -60,7 +61,7 @@ impl<'a> Scrape<'a> {
     }
 
     /// Returns the topic's `min.insync.replicas`.
-    pub(super) fn min_isr(&self, topic: &Topic) -> usize {
+    pub(super) fn min_isr(&self, topic: &Topic) -> MinIsr {
         self.image.min_insync_replicas_or(topic.name(), self.default_min_isr)
     }
 

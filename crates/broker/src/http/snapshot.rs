@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use chronik_metadata::Topic;
+use chronik_protocol::min_isr::MinIsr;
 use chronik_protocol::types::{Offset, PartitionId};
 
 use super::lag::{self, Lookup};
@@ -24,7 +25,7 @@ pub(super) struct Snapshot<'a> {
 
 pub(super) struct TopicRow<'a> {
     pub(super) topic: &'a Topic,
-    pub(super) min_isr: usize,
+    pub(super) min_isr: MinIsr,
     /// The traffic counters, or `None` if this broker has no replica of the topic and has had no request for it.
     pub(super) traffic: Option<Arc<TopicTraffic>>,
     pub(super) partitions: Vec<PartitionRow<'a>>,

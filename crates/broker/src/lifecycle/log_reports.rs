@@ -57,6 +57,7 @@ impl BrokerLifecycle {
             }
             if check_at <= Instant::now() {
                 self.report_incomplete_replicas(leaderless.image.clone()).await;
+                self.report_to_replace_leaders(&leaderless.image).await;
                 check_at = Instant::now() + CHECK_INTERVAL;
             }
             if !leaderless.unsent.is_empty() {
@@ -127,6 +128,26 @@ impl BrokerLifecycle {
                 partitions = reports.len(),
                 "replicas on this broker have lost records; asked the controller to remove them from the ISR and ELR"
             );
+        }
+    }
+
+    /// Reports the replicas that are in the ELR of a partition whose leader this broker cannot connect to.
+    async fn report_to_replace_leaders(&self, image: &Arc<Image>) {
+        let leaders = self.probes.unreachable_brokers();
+        if leaders.is_empty() {
+            return;
+        }
+        let partitions = self.partitions.clone();
+        let image = image.clone();
+        let read_logs = move || -> Vec<LogReport> {
+            let is_unreachable = |metadata: &Partition| leaders.iter().any(|leader| leader.id == metadata.leader);
+            let mut keys = partitions.elr_partitions(&image);
+            keys.retain(|key| image.partition(key.topic_id, key.index).is_some_and(is_unreachable));
+            keys.into_iter().filter_map(|key| partitions.report_log(&image, key)).collect()
+        };
+        let reports = blocking_on(&*self.env.tasks, Pool::LogIo, read_logs).await.unwrap_or_default();
+        for batch in reports.chunks(REPORTS_PER_REQUEST) {
+            self.send_reports(batch).await;
         }
     }
 

@@ -24,6 +24,7 @@ use crate::error::with_rejoin_instructions;
 use crate::partitions::Partitions;
 use crate::peers::Peers;
 use crate::reconciler::Reconciler;
+use crate::replication::LeaderProbes;
 use crate::state::{Event, ISOLATION_TIMEOUT_MS, Phase, Session, SharedState};
 use crate::stop::Stop;
 
@@ -48,6 +49,7 @@ pub(crate) struct BrokerLifecycle {
     pub(crate) reconciler: Arc<Reconciler>,
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) probes: Arc<LeaderProbes>,
     pub(crate) node: JoiningNode,
     pub(crate) broker_epoch: i64,
     /// Value of `broker.heartbeat.interval.ms`.
@@ -100,6 +102,7 @@ impl BrokerLifecycle {
     async fn send_heartbeats(&self) {
         let (mut images, mut disk) = (self.controller.log().subscribe_cluster(), self.dir.subscribe());
         let mut leader = self.controller.log().subscribe_leader();
+        let mut probes = self.probes.subscribe();
         loop {
             let before = self.controller.image();
             leader.mark_unchanged();
@@ -113,12 +116,13 @@ impl BrokerLifecycle {
                 self.transfer_leadership().await;
             }
             sleep(HEARTBEAT_RETRY_INTERVAL.min(delay)).await;
-            // The next heartbeat is sent early in four cases:
+            // The next heartbeat is sent early in five cases:
             // - The controller has changed, and the new one has no broker sessions yet.
             // - A broker's state has changed. A broker that is shutting down waits until all brokers report that they
             //   have applied the change.
             // - This node needs to be promoted to voter or to update its address.
             // - The health of the disk has changed.
+            // - A leader has become reachable or unreachable.
             let needs_heartbeat =
                 |image: &Arc<Image>| !image.shares_brokers(&before) || self.node.membership_update(image).is_some();
             tokio::select! {
@@ -126,6 +130,7 @@ impl BrokerLifecycle {
                 Ok(()) = leader.changed() => {}
                 _ = images.wait_for(needs_heartbeat) => {}
                 Ok(()) = disk.changed() => {}
+                Ok(()) = probes.changed() => {}
                 () = sleep(delay.saturating_sub(HEARTBEAT_RETRY_INTERVAL)) => {}
             }
         }
@@ -181,13 +186,17 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Applies an event to the broker's state, and logs if the broker starts to disconnect its clients.
+    /// Applies an event to the broker's state, and logs if the broker stops being ready.
     fn report(&self, event: Event) {
         match self.state.apply(event) {
             Some(Session::Isolated) => warn!(
                 "this node is isolated from the rest of the cluster, and other brokers may have taken over its \
                  partitions; disconnecting clients so that they refresh their metadata. Check the network and the \
                  other nodes"
+            ),
+            Some(Session::Unreachable) => warn!(
+                "other brokers cannot connect to this broker, so they take over its leaderships where they can. Check \
+                 firewalls, certificates and the inter-broker address in advertised.listeners"
             ),
             Some(Session::FencedForDisk) => warn!(
                 "disk full, slow or failed: this broker is fenced and is disconnecting its clients so that they use \
@@ -261,16 +270,18 @@ impl BrokerLifecycle {
             let health = self.dir.health();
             (health.state(), health.sync_latency)
         };
+        let fingerprint = self.controller.log().fingerprint();
         let heartbeat = BrokerHeartbeat {
             broker_id: self.node.node_id,
             broker_epoch: self.broker_epoch,
             metadata_offset: self.reconciler.applied_offset(),
             want_fence: false,
             want_shut_down: self.is_shutting_down(),
-            fingerprint: self.controller.log().fingerprint(),
+            fingerprint,
             disk,
             sync_latency,
             supported_level: self.node.supported_level,
+            unreachable_brokers: self.probes.unreachable_brokers(),
         };
         let sent_ms = self.env.clock.monotonic_ms();
         let Ok(Ok(response)) = timeout(self.heartbeat_interval, self.controller.heartbeat(heartbeat)).await else {
@@ -282,10 +293,11 @@ impl BrokerLifecycle {
             now_ms: self.env.clock.monotonic_ms(),
             is_fenced: response.as_ref().map_or(true, |response| response.is_fenced),
             is_fenced_for_disk: response.as_ref().is_ok_and(|response| response.is_fenced_for_disk),
+            is_unreachable: response.as_ref().is_ok_and(|response| response.is_unreachable),
             is_fenced_locally: self.controller.image().node(self.node.node_id).is_none_or(|broker| broker.fenced),
         });
         if let (Ok(HeartbeatResponse { majority_fingerprint: Some(majority), .. }), Some(local)) =
-            (&response, heartbeat.fingerprint)
+            (&response, fingerprint)
         {
             let reason = format!(
                 "this node's metadata has diverged from the majority of nodes: the hashes of their metadata at the \

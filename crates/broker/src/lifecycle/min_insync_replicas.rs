@@ -12,8 +12,8 @@ use tracing::warn;
 /// Writes `static_value` as the cluster-wide `min.insync.replicas` unless a cluster-wide value exists, and warns about
 /// values that have no effect. `static_value` is `None` if the startup configuration does not set the key.
 ///
-/// Until the write is committed, the controller assumes 1 while leaders already enforce `static_value`. Leaders are
-/// then the stricter of the two, so no data can be lost.
+/// Until the write is committed, the controller assumes the default, and leaders enforce `static_value` only if it is
+/// stricter, so no data can be lost.
 pub(crate) async fn publish_min_insync_replicas(
     controller: &ControllerHandle,
     node_id: BrokerId,
@@ -28,7 +28,6 @@ pub(crate) async fn publish_min_insync_replicas(
     }
     let Some(static_value) = static_value else { return };
     match image.broker_configs(None).get(MIN_INSYNC_REPLICAS) {
-        None if static_value == 1 => {}
         Some(cluster_value) if cluster_value.trim().parse() == Ok(static_value) => {}
         Some(cluster_value) => warn!(
             "ignoring the static setting {MIN_INSYNC_REPLICAS}={static_value} because the cluster-wide default is \

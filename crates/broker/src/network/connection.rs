@@ -40,7 +40,7 @@ use crate::handlers::definition::{Scheduling, is_served_by_controllers, policy};
 use crate::log_limit::log_limited;
 use crate::offload::offload;
 use crate::origin::Origin;
-use crate::peers::NODE_CLIENT_ID;
+use crate::peers::{NODE_CLIENT_ID, OpenConnection};
 use crate::state::{Session, SharedState};
 use crate::time_slice::{TimeSlice, defer_wake};
 
@@ -97,6 +97,7 @@ pub(super) struct Connection {
     /// Whether the peer has sent an inter-node request. Such connections are exempt from the request memory limit, so
     /// that clients cannot block elections.
     is_node: bool,
+    open: Arc<OpenConnection>,
     /// Whether the peer has sent a Kafka request other than those that authenticate it.
     is_client: bool,
     /// Whether the connection carries the requests of an HTTP client, which the HTTP server has authenticated.
@@ -145,6 +146,7 @@ impl Connection {
             requests: Pipeline::default(),
             output: ResponseWriter::new(network.responses.clone()),
             is_node: false,
+            open: Arc::new(OpenConnection),
             is_client: false,
             is_relay: false,
             thread,
@@ -701,8 +703,9 @@ impl Connection {
             }
         }
         let correlation_id = request.correlation_id;
+        let connection = Arc::downgrade(&self.open);
         let response = if are_acls_known {
-            self.network.peers.serve(request)
+            self.network.peers.serve(request, connection)
         } else {
             // The request has no effect until it has been authorized with the stored ACLs.
             let (network, origin) = (self.network.clone(), self.origin.clone());
@@ -713,7 +716,7 @@ impl Connection {
                 if !is_node(&config, &image, listener, &origin) {
                     return Err(network.audit.log_node_impersonation(&origin, listener));
                 }
-                network.peers.serve(request).await
+                network.peers.serve(request, connection).await
             })
         };
         PendingResponse::Running(Box::pin(async move { api::respond_to_peer(correlation_id, response.await).into() }))

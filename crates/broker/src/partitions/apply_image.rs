@@ -11,6 +11,7 @@ use chronik_config::TopicConfig;
 use chronik_metadata::Image;
 use chronik_metadata::feature_level::Feature;
 use chronik_metadata::image::{Configs, MIN_INSYNC_REPLICAS};
+use chronik_protocol::min_isr::MinIsr;
 
 use super::{Partition, Partitions};
 
@@ -24,7 +25,8 @@ impl Partitions {
         // lowered only after the role is updated, because a former leader could otherwise acknowledge waiting produce
         // requests whose records the new leader does not have.
         for (partition, config) in &reconfigured {
-            partition.set_min_insync_replicas(config.min_insync_replicas.max(partition.config().min_insync_replicas));
+            let previous = MinIsr(partition.config().min_insync_replicas);
+            partition.set_min_insync_replicas(previous.stricter(MinIsr(config.min_insync_replicas)));
         }
         let node_id = self.settings.node_id();
         for (partition, metadata) in self.changed(old_image, new_image) {
@@ -38,7 +40,7 @@ impl Partitions {
             }
         }
         for (partition, config) in &reconfigured {
-            partition.set_min_insync_replicas(config.min_insync_replicas);
+            partition.set_min_insync_replicas(MinIsr(config.min_insync_replicas));
         }
     }
 

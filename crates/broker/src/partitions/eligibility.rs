@@ -87,7 +87,7 @@ impl Partitions {
         }
     }
 
-    /// Describes this broker's replica of a partition that has no leader in `image`, which the reconciler must have
+    /// Describes this broker's replica of a partition that it does not lead in `image`, which the reconciler must have
     /// applied. Returns `None` if the log cannot be opened or flushed now. Blocks the calling thread.
     pub(crate) fn report_log(&self, image: &Image, key: PartitionKey) -> Option<LogReport> {
         let topic = image.topic_by_id(key.topic_id)?;

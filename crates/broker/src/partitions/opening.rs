@@ -8,6 +8,7 @@ use chronik_env::fs::is_resource_exhausted;
 use chronik_metadata::Image;
 use chronik_metadata::image::MIN_INSYNC_REPLICAS;
 use chronik_protocol::fault_injection::{Fault, is_injected};
+use chronik_protocol::min_isr::MinIsr;
 use chronik_protocol::types::{BrokerId, PartitionId, PartitionKey, TopicName};
 use chronik_storage::{LastShutdown, Log, LogOptions, OpenError, RecoveryReport, ReplicaOptions};
 use tracing::{error, warn};
@@ -134,7 +135,12 @@ impl Partitions {
         // on that value and the broker's own copy of the config may lag behind.
         let cluster_min_isr = image.broker_configs(None).get_key_value(MIN_INSYNC_REPLICAS);
         let overrides = cluster_min_isr.into_iter().chain(image.topic_configs(topic));
-        TopicConfig::resolve(&self.settings.current(), overrides.map(|(key, value)| (key.as_str(), value.as_str())))
+        let overrides = overrides.map(|(key, value)| (key.as_str(), value.as_str()));
+        let mut config = TopicConfig::resolve(&self.settings.current(), overrides);
+        if cluster_min_isr.is_none() && !image.topic_configs(topic).contains_key(MIN_INSYNC_REPLICAS) {
+            config.min_insync_replicas = MinIsr(config.min_insync_replicas).stricter(MinIsr::DEFAULT).0;
+        }
+        config
     }
 
     pub(super) fn log_options(&self, config: &TopicConfig) -> LogOptions {

@@ -45,7 +45,8 @@ pub(super) struct AddressStatus {
     /// The signal for all links to reconnect, sent if a request on one of them times out. It is needed because a TCP
     /// connection can stay stalled long after a network partition has healed.
     lost: watch::Sender<()>,
-    /// Whether the last connection attempt was refused because the port was closed.
+    /// Whether the last connection attempt was refused because the port was closed, or found no host after the node
+    /// had closed the previous connection. The address of a killed container disappears with its process.
     pub is_refused: AtomicBool,
     /// The directory ID of the node that the Raft link is connected to, or `None` if it has no working connection.
     pub connected_to: Mutex<Option<Uuid>>,
@@ -116,13 +117,17 @@ impl LinkTask {
     /// Connects and sends queued requests until the `Link` is dropped.
     async fn run(mut self) {
         let mut not_before = Instant::now();
+        let mut was_closed_by_peer = false;
         while let Some(first) = self.inbox.recv().await {
             if Instant::now() < not_before {
                 first.fail(SubmitError::NotController);
                 continue;
             }
             let stream = self.dialer.connect(&self.address).await;
-            let is_refused = stream.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
+            let is_refused = stream.as_ref().is_err_and(|error| match error.kind() {
+                io::ErrorKind::TimedOut | io::ErrorKind::HostUnreachable => was_closed_by_peer,
+                kind => kind == io::ErrorKind::ConnectionRefused,
+            });
             self.status.is_refused.store(is_refused, Ordering::Relaxed);
             match stream {
                 Ok(stream) => {
@@ -136,6 +141,8 @@ impl LinkTask {
                     }
                     self.connections += 1;
                     let close_reason = self.run_connection(stream, first).await;
+                    was_closed_by_peer =
+                        matches!(close_reason.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset);
                     debug!(node = %self.address, "inter-node connection closed: {close_reason}");
                 }
                 Err(error) => {

@@ -7,6 +7,7 @@ mod addresses;
 mod chunks;
 mod connection;
 mod dialer;
+mod exits;
 mod gateway;
 mod link;
 mod polling;
@@ -46,6 +47,8 @@ use crate::error::StartError;
 pub(crate) use connection::{Connection, FETCH_VERSION, NODE_CLIENT_ID};
 use dialer::Dialer;
 pub(crate) use dialer::connect_to_host;
+use exits::ExitEvidence;
+pub(crate) use exits::OpenConnection;
 pub(crate) use gateway::RelayedClient;
 use gateway::Reporter;
 use resolver::Resolver;
@@ -114,6 +117,7 @@ pub(crate) struct Peers {
     /// requests.
     latest_connections: Mutex<HashMap<u64, u64>>,
     reported_addresses: Mutex<ReportedAddresses>,
+    exits: ExitEvidence,
     polling: Polling,
     reporter: OnceLock<Reporter>,
 }
@@ -154,6 +158,7 @@ impl Peers {
             links: Mutex::default(),
             latest_connections: Mutex::default(),
             reported_addresses: Mutex::default(),
+            exits: ExitEvidence::default(),
             polling: Polling::new(controllers.index.is_none()),
             reporter: OnceLock::new(),
         }))
@@ -172,13 +177,20 @@ impl Peers {
 
     /// Opens a Kafka protocol connection to a broker's inter-broker listener.
     pub(crate) async fn connect(&self, broker: BrokerId) -> io::Result<Connection> {
-        let (dialer, listener) = &self.broker_dialer;
-        let address = match listener {
-            Some(listener) => self.log.load_full().and_then(|log| endpoint(&log.image(), broker, listener)),
+        let address = self.inter_broker_address(broker).ok_or(io::ErrorKind::AddrNotAvailable)?;
+        self.broker_dialer.0.connect(&address).await.map(Connection::new)
+    }
+
+    /// Returns false if the last DNS lookup for a broker's inter-broker listener failed.
+    pub(crate) fn is_resolved(&self, broker: BrokerId) -> bool {
+        self.inter_broker_address(broker).is_none_or(|address| !self.resolver.has_failed(&address.host))
+    }
+
+    fn inter_broker_address(&self, broker: BrokerId) -> Option<HostPort> {
+        match &self.broker_dialer.1 {
+            Some(listener) => endpoint(&self.log.load_full()?.image(), broker, listener),
             None => self.address_of(broker),
-        };
-        let address = address.ok_or(io::ErrorKind::AddrNotAvailable)?;
-        dialer.connect(&address).await.map(Connection::new)
+        }
     }
 
     /// Returns the principal that this node authenticates as on the listener with the given index, or `None` if it is
@@ -259,11 +271,18 @@ impl Peers {
     }
 
     /// Handles a request from another node. An error is the reason why the connection must be closed.
-    pub(crate) fn serve(self: &Arc<Self>, request: PeerRequest) -> BoxFuture<'static, Result<Bytes, String>> {
+    pub(crate) fn serve(
+        self: &Arc<Self>,
+        request: PeerRequest,
+        connection: Weak<OpenConnection>,
+    ) -> BoxFuture<'static, Result<Bytes, String>> {
         if request.request_type == PeerRequestType::Discovery {
             // The sender's address can be trusted: a node announces it only after verifying that its data directory is
             // not a copy of another running node's.
-            DiscoveryInfo::decode(&request.body).iter().for_each(|info| self.reported_addresses.lock().record(info));
+            if let Some(info) = DiscoveryInfo::decode(&request.body) {
+                self.reported_addresses.lock().record(&info);
+                self.exits.on_announcement(info.directory_id, connection);
+            }
             let peers = self.clone();
             return Box::pin(async move {
                 peers.discovery_response().await.ok_or_else(|| "this node is shutting down".to_owned())
@@ -501,8 +520,7 @@ impl raft::Peers for Peers {
     }
 
     fn is_connection_refused(&self, member: &QuorumMember) -> bool {
-        let address = self.address(member);
-        self.links.lock().get(&address).is_some_and(|links| links.status.is_refused.load(Ordering::Relaxed))
+        self.has_exited(member)
     }
 }
 

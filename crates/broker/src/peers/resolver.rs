@@ -105,6 +105,11 @@ impl Resolver {
         }
     }
 
+    /// Returns whether the last finished lookup of `name` failed.
+    pub(super) fn has_failed(&self, name: &str) -> bool {
+        self.hosts.lock().get(name).is_some_and(|host| host.lookups.borrow().error.is_some())
+    }
+
     async fn connect_to(&self, address: SocketAddr) -> io::Result<Box<dyn Stream>> {
         timeout(CONNECT_TIMEOUT, self.env.net.connect(address)).await?
     }

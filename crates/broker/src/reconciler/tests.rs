@@ -143,6 +143,7 @@ fn groups_move_as_brokers_register_and_unregister() {
                 disk: Default::default(),
                 sync_latency: Default::default(),
                 supported_level: LATEST_LEVEL,
+                unreachable_brokers: Vec::new(),
             };
             controller
                 .heartbeat(heartbeat)

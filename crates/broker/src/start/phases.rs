@@ -190,6 +190,7 @@ impl Node {
         let groups = Arc::new(Groups::new(env.clone(), controller.clone(), settings.clone()));
         let fetchers =
             ReplicaFetchers::new(env.clone(), settings.clone(), controller.clone(), partitions.clone(), peers.clone());
+        let probes = fetchers.probes();
         let reconciler =
             Reconciler::new(controller.clone(), settings.clone(), partitions.clone(), groups.clone(), fetchers);
         let advertised = Arc::new(AdvertisedEndpoints::new(env.clone(), settings.clone()));
@@ -281,6 +282,7 @@ impl Node {
             reconciler,
             partitions: partitions.clone(),
             peers: peers.clone(),
+            probes,
             node,
             broker_epoch,
             heartbeat_interval: Duration::from_millis(config.broker_heartbeat_interval_ms).min(MAX_HEARTBEAT_INTERVAL),

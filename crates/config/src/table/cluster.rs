@@ -34,7 +34,9 @@ pub(super) const KEYS: &[Key] = &[
          are not reverted. Brokers marked with `chronik node drain` are exempt, because their downtime is planned. \
          -1 disables automatic reassignment.").is(Extension),
     broker("broker.session.timeout.ms", Int, Some("9000"), AtLeast(1), Medium, ReadOnly,
-        "How long the controller waits for a heartbeat before it fences a broker.").is(Supported),
+        "How long the controller waits for a heartbeat before it fences a broker, and how long followers must be \
+         unable to connect to a leader before they take over. A broker whose process has exited is fenced \
+         sooner.").is(Supported),
     broker("controlled.shutdown.enable", Boolean, Some("true"), Any, Medium, ReadOnly,
         "Whether a broker hands over its partition leadership before it shuts down."),
     broker("controlled.shutdown.max.retries", String, None, Any, Low, ReadOnly,
@@ -135,11 +137,11 @@ pub(super) const KEYS: &[Key] = &[
          Each such request then needs a round trip to a majority of voters. If no majority is reachable, the broker \
          closes the connection so that the client tries another broker. If false, the broker responds immediately \
          from its local metadata, which can be stale.").is(Extension),
-    broker("min.insync.replicas", Int, Some("1"), AtLeast(1), High, ClusterWide,
+    broker("min.insync.replicas", Int, Some("2"), AtLeast(1), High, ClusterWide,
         "Minimum number of in-sync replicas that a partition needs to accept writes with `acks=all`. Topics can \
-         override this. The value cannot differ between brokers: the first node that starts with a value above 1 \
-         stores it as the dynamic cluster-wide default. After that, change it with `chronik config set \
-         --all-brokers`.").is(Supported),
+         override this. If it is not set, it is 2 for three or more replicas, and otherwise 1. Kafka's default is 1. \
+         The value cannot differ between brokers: the first node that starts with a value stores it as the dynamic \
+         cluster-wide default. After that, change it with `chronik config set --all-brokers`.").is(Supported),
     broker("node.id", Int, Some("1"), AtLeast(0), High, ReadOnly,
         "The ID of this node. It must be unique within the cluster and cannot be changed later. If it is not set, a \
          new standalone node uses 1, and a new node with configured peers gets an ID from the cluster. Kafka has no \

@@ -83,9 +83,10 @@ pub(super) const KEYS: &[Key] = &[
         "The fraction of a log that must be uncompacted before the log is compacted.").is(Supported),
     topic("min.compaction.lag.ms", Long, Some("0"), AtLeast(0), &["log.cleaner.min.compaction.lag.ms"],
         "Minimum age of a record before compaction can remove it.").is(Supported),
-    topic("min.insync.replicas", Int, Some("1"), AtLeast(1), &["min.insync.replicas"],
+    topic("min.insync.replicas", Int, Some("2"), AtLeast(1), &["min.insync.replicas"],
         "Minimum number of in-sync replicas that a partition needs to accept writes with `acks=all`. \
-         If the replication factor is lower, the replication factor applies instead.").is(Supported),
+         If the replication factor is lower, the replication factor applies instead. If neither the topic nor the \
+         cluster sets it, it is 2 for three or more replicas, and otherwise 1.").is(Supported),
     topic("preallocate", Boolean, Some("false"), Any, &["log.preallocate"],
         "Whether disk space for a whole segment is allocated when the segment is created."),
     topic("remote.log.copy.disable", Boolean, Some("false"), Any, &[],

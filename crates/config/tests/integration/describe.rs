@@ -62,23 +62,20 @@ fn per_broker_and_cluster_wide_sources_are_distinguished() {
     assert_eq!(find_entry(&describe_broker(&broker), "message.max.bytes").source, ConfigSource::DynamicDefaultBroker);
 }
 
-/// The expected values match the output of `kafka-configs.sh` against Apache Kafka 4.3.1.
+/// The expected values match the output of `kafka-configs.sh` against Apache Kafka 4.3.1, except for the default.
 #[test]
 fn cluster_defaults_always_include_min_insync_replicas() {
     let cluster_defaults = |start: &str, changed: &[(&str, &str)]| {
         let all = describe_cluster_defaults(&settings(start).with_dynamic(changed.iter().copied(), []));
         all.iter().map(format_entry).collect::<Vec<_>>()
     };
-    assert_eq!(cluster_defaults("", &[]), ["1 3 {3:min.insync.replicas=1}"]);
+    assert_eq!(cluster_defaults("", &[]), ["2 5 {}"]);
     assert_eq!(cluster_defaults("min.insync.replicas=2", &[]), ["2 3 {3:min.insync.replicas=2}"]);
     assert_eq!(
         cluster_defaults("log.cleaner.threads=3", &[("min.insync.replicas", "4"), ("log.cleaner.threads", "2")]),
         ["2 3 {3:log.cleaner.threads=2}", "4 3 {3:min.insync.replicas=4}"]
     );
-    assert_eq!(
-        topic(&settings("").with_dynamic([], []), &[], "min.insync.replicas"),
-        "1 3 {3:min.insync.replicas=1, 5:min.insync.replicas=1}"
-    );
+    assert_eq!(topic(&settings("").with_dynamic([], []), &[], "min.insync.replicas"), "2 5 {5:min.insync.replicas=2}");
 }
 
 #[test]

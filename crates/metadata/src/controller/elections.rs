@@ -5,13 +5,15 @@
 //! the remaining ISR is smaller than `min.insync.replicas` (KIP-966): the high watermark cannot advance in that state,
 //! so the replica still has every committed record. If the ISR is empty, the controller compares the replicas' logs to
 //! elect a leader (see `unclean_recovery`), unless the partition has only one replica. A broker that has
-//! `broker.drain=true`, is shutting down or is low on disk space is elected only if there is no other candidate.
+//! `broker.drain=true`, is shutting down or is low on disk space is elected only if there is no other candidate. So
+//! is one that its followers cannot connect to (see `reachability`).
 //!
 //! A reassignment completes in the same record as the ISR change that allows it to complete; see [`ReplicaAssignment`].
 
 use std::collections::BTreeSet;
 
 use chronik_protocol::fault_injection::{Fault, is_injected};
+use chronik_protocol::min_isr::MinIsr;
 use chronik_protocol::types::{BrokerId, PartitionId, TopicId};
 
 use super::EntryBuilder;
@@ -23,10 +25,6 @@ use crate::image::{Broker, Configs, MIN_INSYNC_REPLICAS, Partition, Topic};
 use crate::record::{BrokerList, PartitionChange, Record};
 use crate::request::{AlterPartition, ConfigResource};
 
-/// The value of `min.insync.replicas` that the controller assumes if the cluster metadata does not set it. A leader may
-/// have a higher value in its config file. That is safe, because the leader then requires more in-sync replicas for a
-/// write than the controller expects.
-const DEFAULT_MIN_ISR: usize = 1;
 /// The maximum size of a metadata log entry that changes partitions after brokers are fenced or unfenced. It fits about
 /// 10,000 partition changes.
 const MAX_BATCH_BYTES: usize = 512 * 1024;
@@ -36,10 +34,9 @@ fn configured_min_isr(configs: &Configs) -> Option<usize> {
     configs.get(MIN_INSYNC_REPLICAS)?.trim().parse().ok()
 }
 
-/// Returns whether the ISR is large enough to commit records. `min_insync_replicas` is capped at the replication
-/// factor.
-pub(super) fn meets_min_isr(replication_factor: usize, isr_size: usize, min_insync_replicas: usize) -> bool {
-    isr_size >= min_insync_replicas.min(replication_factor)
+/// Returns whether the ISR is large enough to commit records.
+pub(super) fn meets_min_isr(replication_factor: usize, isr_size: usize, min_insync_replicas: MinIsr) -> bool {
+    isr_size >= min_insync_replicas.of(replication_factor)
 }
 
 /// Returns the ISR without fenced brokers or, if that would be empty, the first unfenced ELR member. With
@@ -58,14 +55,33 @@ fn updated_isr(partition: &Partition, unfenced: &BTreeSet<BrokerId>, compares_lo
 }
 
 impl EntryBuilder<'_> {
-    /// Returns the first candidate that is not shutting down, low on disk space or marked with `broker.drain=true`, or
-    /// else the first candidate. Returns -1 if there are no candidates.
-    pub(super) fn elect_leader(&self, mut candidates: impl Iterator<Item = BrokerId> + Clone) -> BrokerId {
-        candidates
-            .clone()
-            .find(|id| !self.should_avoid_leading(*id))
-            .or_else(|| candidates.next())
-            .unwrap_or(BrokerId::NONE)
+    /// Returns the best leader in `isr`, or -1 if that is empty. Brokers that enough replicas can follow come first,
+    /// and then those that need not avoid leading. Among equals, `current` stays, or else the first replica wins.
+    pub(super) fn elect_leader(
+        &self,
+        current: BrokerId,
+        replicas: &[BrokerId],
+        isr: &[BrokerId],
+        min_isr: usize,
+    ) -> BrokerId {
+        let is_cut_off = |id: BrokerId| match id == current {
+            true => self.reachability.must_hand_over(id, replicas, min_isr),
+            false => !self.reachability.can_take_over(id, replicas, min_isr),
+        };
+        let candidates = [current].into_iter().chain(replicas.iter().copied()).filter(|id| isr.contains(id));
+        candidates.min_by_key(|id| (is_cut_off(*id), self.should_avoid_leading(*id))).unwrap_or(BrokerId::NONE)
+    }
+
+    /// Returns the ISR with which a partition moves to a better leader, or `None` if its ISR has no better leader.
+    fn handover_isr(&self, topic: &Topic, partition: &Partition) -> Option<Vec<BrokerId>> {
+        let min_isr = self.min_isr_of(topic, partition);
+        let leader = partition.leader;
+        if self.elect_leader(leader, partition.replicas(), partition.isr(), min_isr) == leader {
+            return None;
+        }
+        // An unreachable leader may also be unable to fetch, and writes must not wait for it. It rejoins if it can.
+        let leaves = self.reachability.must_hand_over(leader, partition.replicas(), min_isr);
+        Some(partition.isr().iter().copied().filter(|id| *id != leader || !leaves).collect())
     }
 
     /// Returns whether a broker should lead partitions only as a last resort, because it has `broker.drain=true`, is
@@ -86,7 +102,7 @@ impl EntryBuilder<'_> {
         index: PartitionId,
         partition: &Partition,
         isr: Vec<BrokerId>,
-        min_insync_replicas: usize,
+        min_insync_replicas: MinIsr,
     ) -> Record {
         self.assignment_change_record(
             topic,
@@ -105,7 +121,7 @@ impl EntryBuilder<'_> {
         index: PartitionId,
         partition: &Partition,
         assignment: ReplicaAssignment,
-        min_insync_replicas: usize,
+        min_insync_replicas: MinIsr,
     ) -> Record {
         let assignment = assignment.maybe_complete();
         let replication_factor = assignment.replication_factor();
@@ -115,8 +131,7 @@ impl EntryBuilder<'_> {
         } else {
             replicas.iter().copied().filter(|id| !isr.contains(id) && partition.is_in_isr_or_elr(*id)).collect()
         };
-        let in_order = [partition.leader].into_iter().chain(replicas.iter().copied());
-        let leader = self.elect_leader(in_order.filter(|id| isr.contains(id)));
+        let leader = self.elect_leader(partition.leader, &replicas, &isr, min_insync_replicas.of(replication_factor));
         let leader_changed = leader != partition.leader;
         // A change of the replica set also bumps the leader epoch. A removed replica deletes its log. If it is added
         // again later, the leader must not count its fetches from before the removal as progress.
@@ -140,8 +155,8 @@ impl EntryBuilder<'_> {
     }
 
     /// Returns the next batch of partition changes. They remove fenced brokers and `to_fence` from ISRs, elect leaders,
-    /// complete reassignments, and move leadership off brokers that are shutting down, low on disk space or marked with
-    /// `broker.drain=true`.
+    /// complete reassignments, and move leadership off brokers that are shutting down, low on disk space,
+    /// unreachable for their followers or marked with `broker.drain=true`.
     ///
     /// The batch size is limited so that other requests are not delayed. Call this again until it returns no records.
     pub(super) fn reconcile_partitions(&self, to_fence: &[BrokerId]) -> Vec<Record> {
@@ -149,20 +164,18 @@ impl EntryBuilder<'_> {
         let unfenced = self.image.brokers().filter(stays_unfenced).map(|broker| broker.id).collect();
         let ids = self.image.brokers().map(|broker| broker.id);
         let avoided: BTreeSet<_> = ids.filter(|id| self.should_avoid_leading(*id)).collect();
-        let can_move_leader = |partition: &Partition| {
-            avoided.contains(&partition.leader) && partition.isr().iter().any(|id| !avoided.contains(id))
-        };
+        let may_move =
+            |partition: &Partition| avoided.contains(&partition.leader) || self.reachability.has_broken_links();
         let max_bytes = self.max_batch_bytes();
         let compares_logs = self.image.supports(Feature::LogReports) && !is_injected(Fault::ElectionIgnoresLogs);
         let (mut records, mut bytes) = (Vec::new(), 0);
         for topic in self.image.topics() {
             for (index, partition) in topic.indexed_partitions() {
                 let isr = updated_isr(partition, &unfenced, compares_logs);
-                let needs_change = || {
-                    can_move_leader(partition)
-                        || partition.is_reassigning() && ReplicaAssignment::from_partition(partition).can_complete()
-                };
-                let Some(isr) = isr.or_else(|| needs_change().then(|| partition.isr().to_vec())) else {
+                let isr = isr.or_else(|| may_move(partition).then(|| self.handover_isr(topic, partition))?);
+                let can_complete =
+                    || partition.is_reassigning() && ReplicaAssignment::from_partition(partition).can_complete();
+                let Some(isr) = isr.or_else(|| can_complete().then(|| partition.isr().to_vec())) else {
                     continue;
                 };
                 let record =
@@ -217,11 +230,11 @@ impl EntryBuilder<'_> {
         let without_broker = |ids: &[BrokerId]| ids.iter().copied().filter(|other| *other != id).collect::<Vec<_>>();
         let isr = without_broker(partition.isr());
         let is_leader = partition.leader == id;
-        let in_order = partition.replicas().iter().copied();
+        let min_isr = self.image.topic_by_id(topic_id).map_or(1, |topic| self.min_isr_of(topic, partition));
         Record::PartitionChange(PartitionChange {
             topic_id: topic_id.into(),
             partition: index.0,
-            leader: is_leader.then(|| self.elect_leader(in_order.filter(|id| isr.contains(id))).0),
+            leader: is_leader.then(|| self.elect_leader(id, partition.replicas(), &isr, min_isr).0),
             isr: Some(BrokerList::new(&isr)),
             elr: Some(BrokerList::new(&without_broker(partition.elr()))),
             leader_epoch: is_leader.then(|| partition.leader_epoch.saturating_add(1).0),
@@ -230,15 +243,18 @@ impl EntryBuilder<'_> {
         })
     }
 
-    pub(super) fn min_insync_replicas_of(&self, topic: &str) -> usize {
+    /// Returns the number of in-sync replicas that a partition needs to commit records.
+    pub(super) fn min_isr_of(&self, topic: &Topic, partition: &Partition) -> usize {
+        self.min_insync_replicas_of(topic.name()).of(partition.replication_factor())
+    }
+
+    pub(super) fn min_insync_replicas_of(&self, topic: &str) -> MinIsr {
         self.min_insync_replicas_with(self.image.topic_configs(topic))
     }
 
     /// Returns `min.insync.replicas` for a topic that has the given configs.
-    pub(super) fn min_insync_replicas_with(&self, topic_configs: &Configs) -> usize {
-        let configured =
-            configured_min_isr(topic_configs).or_else(|| configured_min_isr(self.image.broker_configs(None)));
-        configured.unwrap_or(DEFAULT_MIN_ISR)
+    pub(super) fn min_insync_replicas_with(&self, topic_configs: &Configs) -> MinIsr {
+        MinIsr(configured_min_isr(topic_configs).or_else(|| configured_min_isr(self.image.broker_configs(None))))
     }
 
     /// Returns the records that clear the ELR of each partition whose ISR satisfies the new `min.insync.replicas` in
@@ -260,7 +276,7 @@ impl EntryBuilder<'_> {
                 }
                 _ => configured_min_isr(configs).or_else(|| configured_min_isr(self.image.broker_configs(None))),
             };
-            let min = min.unwrap_or(DEFAULT_MIN_ISR);
+            let min = MinIsr(min);
             for (index, partition) in topic.indexed_partitions() {
                 if !partition.elr().is_empty()
                     && meets_min_isr(partition.replication_factor(), partition.isr().len(), min)

@@ -18,6 +18,7 @@ mod preferred;
 mod producer_ids;
 mod quorum;
 mod quotas;
+mod reachability;
 mod reassignments;
 mod recovery;
 mod replacements;
@@ -27,8 +28,6 @@ mod topics;
 mod transactions;
 mod unclean_recovery;
 mod upgrades;
-
-use std::collections::BTreeSet;
 
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
@@ -45,12 +44,13 @@ use crate::request::{
 use compaction::CompactionReports;
 use duties::Duties;
 use invariants::ChangedPartitions;
+use reachability::Reachability;
 use replacements::{Replacements, replacement_timeout_ms};
 use sessions::{BrokerSessions, BrokerTransitions};
 use unclean_recovery::UncleanRecovery;
 
 pub use log_comparison::ElectionKind;
-pub use sessions::FencingCause;
+pub use sessions::{FencingCause, RaftContact};
 pub use transactions::Entry;
 pub use unclean_recovery::Election;
 
@@ -160,6 +160,7 @@ pub struct Controller {
     compaction_reports: CompactionReports,
     config: ControllerConfig,
     sessions: BrokerSessions,
+    reachability: Reachability,
     replacements: Replacements,
     unclean_recovery: UncleanRecovery,
     duties: Duties,
@@ -189,6 +190,7 @@ impl Controller {
             compaction_reports: CompactionReports::default(),
             config,
             sessions,
+            reachability: Reachability::default(),
             replacements: Replacements::default(),
             unclean_recovery: UncleanRecovery::default(),
             duties: Duties::default(),
@@ -235,13 +237,13 @@ impl Controller {
         committed: &Image,
         heartbeat: BrokerHeartbeat,
     ) -> Result<HeartbeatResponse, HeartbeatError> {
-        self.sessions.heartbeat(now_ms, committed, heartbeat)
+        let is_unreachable = self.reachability.is_unreachable(heartbeat.broker_id);
+        self.sessions.heartbeat(now_ms, committed, heartbeat, is_unreachable)
     }
 
-    /// Sets the brokers that the Raft leader currently cannot reach. The next tick treats them as offline without
-    /// waiting for their sessions to expire.
-    pub fn set_unreachable_brokers(&mut self, brokers: BTreeSet<BrokerId>) {
-        self.sessions.unreachable = brokers;
+    /// Sets the Raft leader's view of the nodes for the next tick. A node that is not listed counts as responsive.
+    pub fn set_raft_contacts(&mut self, contacts: &[RaftContact]) {
+        self.sessions.set_raft_contacts(contacts);
     }
 
     /// Sets the wall-clock time in milliseconds since the Unix epoch, by which the next tick expires delegation tokens.
@@ -266,12 +268,15 @@ impl Controller {
         self.needs_partition_scan |=
             !to_unfence.is_empty() || !to_fence.is_empty() || handing_over != self.handing_over;
         self.handing_over = handing_over;
+        let timeout_ms = self.config.broker_session_timeout_ms;
+        self.needs_partition_scan |= self.reachability.update(now_ms, timeout_ms, &self.pending_image, &self.sessions);
         self.unclean_recovery.update(now_ms, self.sessions.statuses(&self.pending_image));
         let mut builder = EntryBuilder::new(
             std::mem::take(&mut self.pending_image),
             self.epoch,
             &self.config,
             &self.handing_over,
+            &self.reachability,
             self.wall_ms,
         );
         let mut records = builder.fencing_records(&to_unfence, false);
@@ -366,6 +371,8 @@ impl Controller {
             Request::RegisterBroker(_) => true,
             // Removing a node may require promoting or demoting a voter of the metadata quorum.
             Request::UnregisterBroker(_) => true,
+            // A higher `min.insync.replicas` may require a leader that more replicas can connect to.
+            Request::SetConfigs(_) if self.reachability.has_broken_links() => true,
             // The config change may set `broker.drain=true` on a broker, whose partition leaderships must then move to
             // other brokers.
             Request::SetConfigs(r) => {
@@ -382,7 +389,8 @@ impl Controller {
         if matches!(request, Request::SetConfigs(_) | Request::ElectLeaders(_) | Request::DeleteTopics(_)) {
             self.unclean_recovery.recheck_all();
         }
-        let mut builder = EntryBuilder::new(image, self.epoch, &self.config, &self.handing_over, now_ms);
+        let mut builder =
+            EntryBuilder::new(image, self.epoch, &self.config, &self.handing_over, &self.reachability, now_ms);
         builder.max_bytes = builder.max_bytes.max(write_limits.max_entry_bytes);
         if let Request::Activate(activate) = &request {
             self.activation = activate.clone();
@@ -463,6 +471,7 @@ struct EntryBuilder<'a> {
     limits: &'a Limits,
     /// The brokers that should not be elected leader because they are shutting down or low on disk space.
     handing_over: &'a [BrokerId],
+    reachability: &'a Reachability,
     now_ms: i64,
     records: Vec<Record>,
     bytes: usize,
@@ -476,6 +485,7 @@ impl<'a> EntryBuilder<'a> {
         epoch: LeaderEpoch,
         config: &'a ControllerConfig,
         handing_over: &'a [BrokerId],
+        reachability: &'a Reachability,
         now_ms: i64,
     ) -> Self {
         let (offset, limits) = (image.offset() + 1, &config.limits);
@@ -485,6 +495,7 @@ impl<'a> EntryBuilder<'a> {
             epoch,
             limits,
             handing_over,
+            reachability,
             now_ms,
             records: Vec::new(),
             bytes: 0,

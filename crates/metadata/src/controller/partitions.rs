@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_protocol::min_isr::MinIsr;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, PartitionKey};
 
 use super::EntryBuilder;
@@ -81,13 +82,13 @@ impl EntryBuilder<'_> {
         partition: PartitionId,
         replicas: Vec<BrokerId>,
         leader_epoch: LeaderEpoch,
-        min_insync_replicas: usize,
+        min_insync_replicas: MinIsr,
     ) -> Record {
         let (isr, mut elr): (Vec<_>, Vec<_>) = replicas.iter().partition(|broker| self.is_unfenced(**broker));
         if meets_min_isr(replicas.len(), isr.len(), min_insync_replicas) {
             elr.clear();
         }
-        let leader = self.elect_leader(isr.iter().copied());
+        let leader = self.elect_leader(BrokerId::NONE, &replicas, &isr, min_insync_replicas.of(replicas.len()));
         Record::Partition(PartitionRecord {
             topic_id,
             partition: partition.0,

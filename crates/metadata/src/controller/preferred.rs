@@ -29,7 +29,9 @@ impl EntryBuilder<'_> {
             let elected = match request.unclean {
                 true if partition.leader >= 0 => Err(ElectLeaderError::NotNeeded),
                 true => recovery.elect_on_request(self, key, partition).ok_or(ElectLeaderError::NotAvailable),
-                false => self.preferred_leader(partition).map(|leader| (leader, leader_change(key, partition, leader))),
+                false => self
+                    .preferred_leader(topic, partition)
+                    .map(|leader| (leader, leader_change(key, partition, leader))),
             };
             let result = elected.and_then(|(leader, record)| {
                 let abort = request.unclean.then(|| self.abort_record(key)).flatten();
@@ -50,10 +52,14 @@ impl EntryBuilder<'_> {
         results
     }
 
-    fn preferred_leader(&self, partition: &Partition) -> Result<BrokerId, ElectLeaderError> {
+    fn preferred_leader(&self, topic: &Topic, partition: &Partition) -> Result<BrokerId, ElectLeaderError> {
+        let can_take_over =
+            |id| self.reachability.can_take_over(id, partition.replicas(), self.min_isr_of(topic, partition));
         match partition.replicas().first().copied() {
             Some(first) if first == partition.leader => Err(ElectLeaderError::NotNeeded),
-            Some(first) if self.should_avoid_leading(first) => Err(ElectLeaderError::NotAvailable),
+            Some(first) if self.should_avoid_leading(first) || !can_take_over(first) => {
+                Err(ElectLeaderError::NotAvailable)
+            }
             Some(first) if partition.isr().contains(&first) && self.is_serving(first) => Ok(first),
             _ => Err(ElectLeaderError::NotAvailable),
         }

@@ -2,13 +2,16 @@
 //!
 //! Sessions exist only in the memory of the active controller. A new controller, or one that was stalled, gives every
 //! unfenced broker a full session timeout before it treats missing heartbeats as a failure.
+//!
+//! A silent broker keeps its session for the whole timeout, because it may still be acknowledging `acks=1` records that
+//! a failover would lose. Only evidence that its process has exited ends the session early (decision 0067).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_protocol::types::{BrokerId, Offset};
 
 use crate::error::HeartbeatError;
-use crate::image::{Broker, Fingerprint, Image};
+use crate::image::{Broker, Fingerprint, Image, Partition};
 use crate::request::{BrokerHeartbeat, DiskState, HeartbeatResponse, SyncLatency};
 
 /// The maximum interval between the controller's timer ticks while any broker session could expire.
@@ -26,6 +29,20 @@ const SLOW_DISK_FACTOR: u64 = 4;
 /// The time in milliseconds for which a broker stays fenced after its disk last stood out as slow. It keeps a disk that
 /// stalls repeatedly from rejoining ISRs in between.
 const SLOW_DISK_HOLD_MS: u64 = 10_000;
+/// The time in milliseconds without a Raft message after which a node counts as unreachable. Raft heartbeats are sent
+/// every 100 ms.
+const UNREACHABLE_TIMEOUT_MS: u64 = 1_500;
+
+/// What the leader of the metadata log knows about a node's liveness.
+#[derive(Clone, Copy, Debug)]
+pub struct RaftContact {
+    /// The node ID.
+    pub node_id: BrokerId,
+    /// The time since the node's last Raft message, in milliseconds.
+    pub silent_ms: u64,
+    /// Whether the node has closed its connection and its port, which shows that its process has exited.
+    pub is_closed: bool,
+}
 
 /// The reason why the controller fences a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +53,7 @@ pub enum FencingCause {
     Restarted,
     /// The broker's disk is full, slow or failed.
     Disk,
-    /// The broker's node does not respond to the leader of the metadata log.
+    /// The broker's process has exited, or has not responded to the leader of the metadata log for the session timeout.
     Unreachable,
     /// The broker has sent no heartbeat for the session timeout.
     SessionExpired {
@@ -85,7 +102,7 @@ impl BrokerSession {
     /// Returns the state of the broker's disk. A disk that stands out as slow counts as full, because it has the same
     /// effect on leaders and on the broker's metadata.
     fn disk_state(&self) -> DiskState {
-        let reported = self.last_heartbeat.map_or(DiskState::Writable, |heartbeat| heartbeat.disk);
+        let reported = self.last_heartbeat.as_ref().map_or(DiskState::Writable, |heartbeat| heartbeat.disk);
         if self.slow_disk_at_ms.is_some() { reported.max(DiskState::Full) } else { reported }
     }
 }
@@ -97,8 +114,10 @@ pub(super) struct BrokerSessions {
     by_broker: BTreeMap<BrokerId, BrokerSession>,
     /// The random ID of the controller's process, or `None` before the controller is activated.
     pub local_incarnation_id: Option<uuid::Uuid>,
-    /// The brokers that the Raft leader currently cannot reach.
+    /// The brokers that the Raft leader currently cannot reach. They are not unfenced and get no new leaderships.
     pub unreachable: BTreeSet<BrokerId>,
+    /// The unreachable brokers that are fenced even if their sessions have not expired.
+    down: BTreeSet<BrokerId>,
     /// Hashes of the metadata image that brokers recently reported, by offset and broker. They are compared to detect
     /// diverged metadata.
     fingerprints: BTreeMap<Offset, BTreeMap<BrokerId, Fingerprint>>,
@@ -133,8 +152,19 @@ impl BrokerSessions {
             by_broker: BTreeMap::new(),
             local_incarnation_id: None,
             unreachable: BTreeSet::new(),
+            down: BTreeSet::new(),
             fingerprints: BTreeMap::new(),
         }
+    }
+
+    pub fn set_raft_contacts(&mut self, contacts: &[RaftContact]) {
+        let silent_for = |limit_ms: u64| {
+            let silent = contacts.iter().filter(|contact| contact.is_closed || contact.silent_ms >= limit_ms);
+            silent.map(|contact| contact.node_id).collect()
+        };
+        self.unreachable = silent_for(UNREACHABLE_TIMEOUT_MS);
+        // Heartbeats do not keep a broker in service if its metadata cannot advance.
+        self.down = silent_for(self.timeout_ms.max(UNREACHABLE_TIMEOUT_MS));
     }
 
     /// Returns whether a registered broker runs in the process of the active controller. That broker is alive whenever
@@ -163,8 +193,9 @@ impl BrokerSessions {
         now_ms: u64,
         committed: &Image,
         heartbeat: BrokerHeartbeat,
+        is_unreachable: bool,
     ) -> Result<HeartbeatResponse, HeartbeatError> {
-        let BrokerHeartbeat { broker_id, broker_epoch, metadata_offset, want_shut_down, .. } = heartbeat;
+        let BrokerHeartbeat { broker_id, broker_epoch, metadata_offset, want_shut_down, fingerprint, .. } = heartbeat;
         let broker = committed.node(broker_id).ok_or(HeartbeatError::UnknownBroker(broker_id))?;
         if broker.epoch != broker_epoch {
             let (broker, current, requested) = (broker_id, broker.epoch, broker_epoch);
@@ -179,12 +210,13 @@ impl BrokerSessions {
         let shutdown_offset = session.shutdown_offset;
         self.compare_disks(now_ms, committed);
         let majority_fingerprint =
-            heartbeat.fingerprint.and_then(|fingerprint| self.check_fingerprint(committed, broker_id, fingerprint));
+            fingerprint.and_then(|fingerprint| self.check_fingerprint(committed, broker_id, fingerprint));
         Ok(HeartbeatResponse {
             majority_fingerprint,
             is_fenced_for_disk: self.brokers_with_disk_state(committed, DiskState::Full).contains(&broker_id),
             is_caught_up: metadata_offset >= broker_epoch,
             is_fenced: broker.fenced,
+            is_unreachable,
             should_shut_down: shutdown_offset.is_some_and(|offset| self.all_have_applied(committed, offset)),
         })
     }
@@ -272,22 +304,23 @@ impl BrokerSessions {
         self.is_local(image, broker_id) || has_heartbeat
     }
 
-    /// Returns whether all unfenced brokers other than the controller's own have applied the metadata up to `offset`.
-    /// In a controlled shutdown, this means that the new partition leaders have taken over.
+    /// Returns whether all unfenced, reachable brokers other than the controller's own have applied the metadata up to
+    /// `offset`. In a controlled shutdown, this means that the new partition leaders have taken over.
     fn all_have_applied(&self, committed: &Image, offset: Offset) -> bool {
         let has_applied = |broker: &Broker| {
             let heartbeat = self.by_broker.get(&broker.id).and_then(|session| session.last_heartbeat.as_ref());
             heartbeat
                 .is_some_and(|heartbeat| heartbeat.broker_epoch == broker.epoch && heartbeat.metadata_offset >= offset)
         };
-        committed.brokers().filter(|broker| !broker.fenced && !self.is_local(committed, broker.id)).all(has_applied)
+        let others = committed.brokers().filter(|broker| !broker.fenced && !self.is_local(committed, broker.id));
+        others.filter(|broker| !self.unreachable.contains(&broker.id)).all(has_applied)
     }
 
     /// Returns the reason why a broker is being fenced at `now_ms`.
     pub fn fencing_cause(&self, broker_id: BrokerId, now_ms: u64) -> FencingCause {
         let Some(session) = self.by_broker.get(&broker_id) else { return FencingCause::Restarted };
         let silence_ms = now_ms.saturating_sub(session.last_contact_ms);
-        match session.last_heartbeat {
+        match &session.last_heartbeat {
             _ if session.has_exited => FencingCause::Restarted,
             Some(heartbeat) if heartbeat.want_shut_down => FencingCause::Shutdown,
             Some(heartbeat) if heartbeat.want_fence || session.disk_state() >= DiskState::Full => FencingCause::Disk,
@@ -327,7 +360,7 @@ impl BrokerSessions {
             }
             let heartbeat = session.last_heartbeat.as_ref().filter(|heartbeat| heartbeat.broker_epoch == broker.epoch);
             let is_expired = now_ms.saturating_sub(session.last_contact_ms) >= self.timeout_ms;
-            let is_down = self.unreachable.contains(&broker.id) || session.has_exited;
+            let is_down = self.down.contains(&broker.id) || session.has_exited;
             let is_offline = (is_expired || is_down) && !is_local;
             let needs_fencing = heartbeat.is_some_and(|heartbeat| heartbeat.want_fence || heartbeat.want_shut_down)
                 || full.contains(&broker.id);
@@ -337,8 +370,9 @@ impl BrokerSessions {
             if !is_expired && !needs_fencing {
                 unexpired.insert(broker.id);
             }
+            let is_reachable = !is_offline && !self.unreachable.contains(&broker.id);
             match broker.fenced {
-                true if is_caught_up && !is_offline && !needs_fencing => transitions.to_unfence.push(broker.id),
+                true if is_caught_up && is_reachable && !needs_fencing => transitions.to_unfence.push(broker.id),
                 false if needs_fencing && !is_offline && is_in_handover && has_successors => {
                     transitions.handing_over.push(broker.id)
                 }
@@ -347,13 +381,9 @@ impl BrokerSessions {
                 _ => {}
             }
         }
-        // A broker that has restarted or is unreachable can be fenced before its session expires. This early fencing
-        // waits until every other unfenced broker has sent a heartbeat or timed out. Otherwise, after a cluster-wide
-        // power loss, the first broker to restart could be removed from ISRs whose other members are all dead.
-        let is_unknown = |broker: &Broker| {
-            !broker.fenced && !transitions.to_fence.contains(&broker.id) && !self.is_alive(image, broker.id)
-        };
-        if image.brokers().any(is_unknown) {
+        if transitions.to_fence.iter().any(|id| unexpired.contains(id))
+            && !self.may_fence_early(image, &transitions.to_fence)
+        {
             transitions.to_fence.retain(|id| !unexpired.contains(id));
         }
         // A bad disk can be compared with the others only after they have been reported, so until then a new controller
@@ -364,6 +394,21 @@ impl BrokerSessions {
             transitions.to_unfence.retain(|id| !self.last_heartbeat(*id).is_some_and(has_bad_disk));
         }
         transitions
+    }
+
+    /// Returns whether the brokers in `to_fence` can leave their ISRs before their sessions expire. After a cluster-wide
+    /// power loss, the first broker to restart must not be removed from an ISR whose other members may all be dead.
+    fn may_fence_early(&self, image: &Image, to_fence: &[BrokerId]) -> bool {
+        let staying = image.brokers().filter(|broker| !broker.fenced && !to_fence.contains(&broker.id));
+        let unknown: BTreeSet<_> = staying.map(|broker| broker.id).filter(|id| !self.is_alive(image, *id)).collect();
+        let is_left_to_unknown = |partition: &Partition| {
+            let leaving = partition.isr().iter().filter(|id| to_fence.contains(id)).count();
+            let uncertain = partition.isr().iter().filter(|id| unknown.contains(id)).count();
+            leaving > 0 && uncertain > 0 && leaving + uncertain == partition.isr().len()
+        };
+        // A broker that is not unreachable is about to send its first heartbeat or to register again.
+        unknown.is_subset(&self.unreachable)
+            && (unknown.is_empty() || !image.topics().flat_map(|topic| topic.partitions()).any(is_left_to_unknown))
     }
 
     /// Returns the fenced brokers that this controller has observed to be offline for at least `timeout_ms`. Brokers

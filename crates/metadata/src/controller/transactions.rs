@@ -23,7 +23,8 @@ impl Controller {
     /// must append them to the log. `now_ms` is wall-clock time in milliseconds since the Unix epoch.
     pub fn build_entry(&mut self, now_ms: i64, build: &mut dyn FnMut(&mut Entry<'_>)) -> Vec<Record> {
         let image = std::mem::take(&mut self.pending_image);
-        let mut entry = Entry(EntryBuilder::new(image, self.epoch, &self.config, &self.handing_over, now_ms));
+        let mut entry =
+            Entry(EntryBuilder::new(image, self.epoch, &self.config, &self.handing_over, &self.reachability, now_ms));
         build(&mut entry);
         let EntryBuilder { image, records, .. } = entry.0;
         self.pending_image = image;

@@ -1,5 +1,6 @@
 //! Elects leaders for partitions with an empty ISR from the brokers' log reports (unclean recovery in KIP-966), and
-//! removes incomplete replicas from the ISR and ELR.
+//! removes incomplete replicas from the ISR and ELR. The same election lets an ELR member replace a leader that its
+//! followers cannot connect to, but only if the reports verify that it has all committed records.
 //!
 //! Reports exist only in the memory of the active controller. Brokers repeat them until the partition has a leader.
 
@@ -116,18 +117,24 @@ impl UncleanRecovery {
             self.due.pop_first();
             let Some(reports) = self.partitions.get_mut(&key) else { continue };
             let current = find(&builder.image, key, reports.leader_epoch);
-            let Some((topic, partition)) = current.filter(|(_, partition)| partition.leader < 0) else {
+            let Some((topic, partition)) =
+                current.filter(|(topic, partition)| builder.needs_election(topic, partition))
+            else {
                 self.partitions.remove(&key);
                 continue;
             };
+            let min_isr = builder.min_insync_replicas_of(topic.name());
             let rules = ElectionRules {
-                min_insync_replicas: builder.min_insync_replicas_of(topic.name()),
+                min_insync_replicas: min_isr.of(partition.replication_factor()),
                 timeout_ms: config.unclean_recovery_timeout_ms,
                 allows_unclean: dynamic_setting(&builder.image, topic.name(), node_id)
                     .unwrap_or(config.unclean_leader_election_enable),
             };
-            let replicas = builder.describe_replicas(partition, reports, &self.brokers);
-            let choice = choose(&replicas, &rules);
+            let mut replicas = builder.describe_replicas(partition, reports, &self.brokers);
+            let choice = match partition.leader < 0 {
+                true => choose(&replicas, &rules),
+                false => builder.choose_successor(partition, &mut replicas, &rules),
+            };
             let Some((due_ms, choice)) = reports.due_ms(choice.as_ref(), self.clock_ms).zip(choice) else { continue };
             if due_ms > self.clock_ms {
                 self.due.insert((due_ms, key));
@@ -136,9 +143,7 @@ impl UncleanRecovery {
             let Choice { leader, log, kind, .. } = choice;
             let record = match kind.is_unclean() {
                 true => unclean_election_record(key, partition, leader, &log),
-                false => {
-                    builder.isr_change_record(topic, key.index, partition, vec![leader], rules.min_insync_replicas)
-                }
+                false => builder.isr_change_record(topic, key.index, partition, vec![leader], min_isr),
             };
             let may_lose_records = kind != ElectionKind::Verified || log.trust == LogTrust::CrashedAsync;
             let abort = may_lose_records.then(|| builder.abort_record(key)).flatten();
@@ -151,7 +156,7 @@ impl UncleanRecovery {
             records.push(record);
             records.extend(abort);
             let logs = replicas.iter().filter_map(|replica| Some((replica.id, replica.log?))).collect();
-            elections.push(Election { key, leader, kind, logs });
+            elections.extend((partition.leader < 0).then_some(Election { key, leader, kind, logs }));
         }
         (records, elections)
     }
@@ -227,9 +232,34 @@ impl EntryBuilder<'_> {
                     partition_epoch: Some(partition.partition_epoch + 1),
                     ..PartitionChange::default()
                 })])?;
+            } else if log.last_epoch <= leader_epoch && self.needs_election(topic, partition) {
+                recovery.store(key, leader_epoch, (broker_id, broker_epoch, log));
             }
         }
         self.try_add(lossy.into_iter().filter_map(|key| self.abort_record(key)).collect())
+    }
+
+    fn needs_election(&self, topic: &Topic, partition: &Partition) -> bool {
+        let min_isr = self.min_isr_of(topic, partition);
+        partition.leader < 0 || self.reachability.must_hand_over(partition.leader, partition.replicas(), min_isr)
+    }
+
+    /// Returns the ELR member that can replace an unreachable leader without any risk to committed records.
+    fn choose_successor(
+        &self,
+        partition: &Partition,
+        replicas: &mut [Replica],
+        rules: &ElectionRules,
+    ) -> Option<Choice> {
+        for replica in replicas.iter_mut() {
+            replica.log = replica.log.filter(|_| replica.is_in_elr);
+            replica.is_running &= replica.is_in_elr;
+            replica.can_lead &=
+                self.reachability.can_take_over(replica.id, partition.replicas(), rules.min_insync_replicas);
+            // The ISR members count as eligible replicas that are absent.
+            replica.is_in_elr = partition.is_in_isr_or_elr(replica.id);
+        }
+        choose(replicas, rules).filter(|choice| choice.kind == ElectionKind::Verified)
     }
 
     fn describe_replicas(

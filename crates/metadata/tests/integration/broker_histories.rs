@@ -192,6 +192,7 @@ impl Simulation {
             fingerprint: None,
             sync_latency: Default::default(),
             supported_level: LATEST_LEVEL,
+            unreachable_brokers: Vec::new(),
             disk: if random_flags && self.rng.below(8) == 0 {
                 *self.rng.pick(&BAD_DISKS)
             } else {
@@ -416,7 +417,8 @@ fn meets_min_isr(image: &Image, topic: &str, partition: &Partition) -> bool {
     let min = |configs: &Configs| {
         configs.get("min.insync.replicas").map(|min| min.parse().expect("min.insync.replicas is a number"))
     };
-    let min = min(image.topic_configs(topic)).or(min(image.broker_configs(None))).unwrap_or(1);
+    let default = if partition.replication_factor() >= 3 { 2 } else { 1 };
+    let min = min(image.topic_configs(topic)).or(min(image.broker_configs(None))).unwrap_or(default);
     partition.isr().len() >= min.min(partition.replication_factor())
 }
 

@@ -14,6 +14,7 @@ mod offsets;
 mod quorum;
 mod quotas;
 mod random_operations;
+mod reachability;
 mod reassignments;
 mod records;
 mod removal;

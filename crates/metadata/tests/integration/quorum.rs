@@ -255,10 +255,10 @@ fn replaced_member_is_not_unfenced_by_its_last_heartbeat() {
         join(&mut controller, node_id, node_id as u128, false).expect("a new node can join the quorum");
         start_broker(&mut controller, node_id);
     }
-    controller.set_unreachable_brokers([BrokerId(2)].into());
+    controller.set_raft_contacts(&[exited(2)]);
     while !controller.tick(1).records.is_empty() {}
     assert_eq!(join(&mut controller, 2, 99, false), Err(REQUEST_TIMED_OUT), "the old member is removed first");
-    controller.set_unreachable_brokers([].into());
+    controller.set_raft_contacts(&[]);
     while !controller.tick(2).records.is_empty() {}
     assert!(controller.pending_image().broker(BrokerId(2)).expect("the broker is registered").fenced);
 }
@@ -346,7 +346,7 @@ fn commits_need_a_full_disk_if_the_other_voters_are_no_majority() {
     let mut needs_full_disk = |node_id, disk, unreachable: &[i32]| {
         let reported = |image: &Image| BrokerHeartbeat { disk, ..heartbeat(node_id)(image) };
         send_heartbeat(&mut controller, 0, reported).expect("the broker is registered");
-        controller.set_unreachable_brokers(unreachable.iter().copied().map(BrokerId).collect());
+        controller.set_raft_contacts(&Vec::from_iter(unreachable.iter().copied().map(exited)));
         controller.needs_full_disk()
     };
     assert!(!needs_full_disk(2, DiskState::Low, &[2, 3]));
@@ -364,7 +364,7 @@ fn replaced_disk_aborts_the_transactions_on_its_unreplicated_partitions() {
     open_transaction(&mut controller);
     send_heartbeat(&mut controller, 0, |image| BrokerHeartbeat { want_fence: true, ..heartbeat(2)(image) })
         .expect("the broker is registered");
-    controller.set_unreachable_brokers([BrokerId(2)].into());
+    controller.set_raft_contacts(&[exited(2)]);
     run_ticks(&mut controller, 0);
     assert!(has_open_transaction(&controller));
     assert_eq!(join(&mut controller, 2, 22, false).err(), Some(REQUEST_TIMED_OUT));

@@ -149,12 +149,12 @@ fn unreachable_broker_stays_in_isr_until_peers_are_known_alive() {
     };
     let mut controller =
         Controller::new(1, LeaderEpoch(2), before.pending_image().clone(), ControllerConfig::default());
-    controller.set_unreachable_brokers([BrokerId(3)].into());
+    controller.set_raft_contacts(&[exited(3)]);
     advance_time(&mut controller, 0, SESSION_MS - 500, &[]);
     assert_eq!(both(&controller).isr(), [2, 3]);
     advance_time(&mut controller, SESSION_MS, SESSION_MS, &[]);
     assert_eq!((both(&controller).isr(), both(&controller).elr()), (&[][..], &[2, 3].map(BrokerId)[..]));
-    controller.set_unreachable_brokers([].into());
+    controller.set_raft_contacts(&[]);
     send_heartbeat(&mut controller, SESSION_MS + 100, heartbeat(3)).expect("the broker is registered");
     report_logs(&mut controller, SESSION_MS + 100, 3, TRUSTED_LOG);
     assert_eq!(both(&controller).leader, 3);
@@ -163,7 +163,7 @@ fn unreachable_broker_stays_in_isr_until_peers_are_known_alive() {
     let mut controller =
         Controller::new(1, LeaderEpoch(2), before.pending_image().clone(), ControllerConfig::default());
     send_heartbeat(&mut controller, 0, heartbeat(2)).expect("the broker is registered");
-    controller.set_unreachable_brokers([BrokerId(3)].into());
+    controller.set_raft_contacts(&[exited(3)]);
     run_ticks(&mut controller, 100);
     assert_eq!((both(&controller).leader, both(&controller).isr()), (BrokerId(2), &[2].map(BrokerId)[..]));
 }

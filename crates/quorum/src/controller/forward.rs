@@ -159,3 +159,27 @@ impl ControllerHandle {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use chronik_metadata::request::{HeartbeatResponse, UnreachableBroker};
+    use chronik_protocol::types::BrokerId;
+
+    use super::*;
+
+    #[test]
+    fn heartbeats_have_a_pinned_encoding() {
+        let request = b"\x8a\xa9broker_id\x01\xacbroker_epoch\x02\xafmetadata_offset\x03\xaawant_fence\xc2\
+            \xaewant_shut_down\xc2\xabfingerprint\xc0\xa4disk\xa8Writable\xacsync_latency\x82\xacsustained_ms\x00\
+            \xa7peak_ms\x04\xafsupported_level\x05\xb3unreachable_brokers\x91\x82\xa2id\x06\xabis_resolved\xc3";
+        let heartbeat: BrokerHeartbeat = decode(request).expect("the heartbeat is valid");
+        assert_eq!(heartbeat.unreachable_brokers, [UnreachableBroker { id: BrokerId(6), is_resolved: true }]);
+        assert_eq!(encode(&heartbeat), request[..]);
+
+        let bytes = b"\x86\xacis_caught_up\xc3\xa9is_fenced\xc2\xb0should_shut_down\xc2\xacdiffers_from\xc0\
+            \xabis_relieved\xc2\xaeis_unreachable\xc3";
+        let response: HeartbeatResponse = decode(bytes).expect("the response is valid");
+        assert!(response.is_unreachable);
+        assert_eq!(encode(&response), bytes[..]);
+    }
+}

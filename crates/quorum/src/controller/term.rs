@@ -15,7 +15,7 @@ use chronik_coordinator::transaction::{self, Now, Timers, TransactionSettings};
 use chronik_env::Env;
 use chronik_env::net::BoxFuture;
 use chronik_metadata::cluster_time::{ClockReport, ClockReports, ClusterTime};
-use chronik_metadata::controller::{Controller, Decision, TickResult};
+use chronik_metadata::controller::{Controller, Decision, RaftContact, TickResult};
 use chronik_metadata::feature_level::{Feature, FeatureLevelError};
 use chronik_metadata::record::{QuorumMember, Timestamp};
 use chronik_metadata::request::{Activate, BrokerHeartbeat};
@@ -36,10 +36,6 @@ const MAX_PROPOSAL_BYTES: usize = 8 << 20;
 /// The delay before the controller retries its own writes after a failed proposal. On an active controller, a request
 /// or heartbeat can end the delay early.
 pub(crate) const PROPOSAL_RETRY_BACKOFF: Duration = Duration::from_secs(1);
-
-/// The time in milliseconds without a Raft message from a node after which the controller considers its broker down. It
-/// is much shorter than the broker session timeout. Raft heartbeats are sent every 100 ms by default.
-const UNRESPONSIVE_TIMEOUT_MS: u64 = 1_500;
 
 /// The maximum time in milliseconds between two checks of the transaction timers, which follow the wall clock and can
 /// therefore become due early.
@@ -279,13 +275,11 @@ impl ActiveController {
     pub fn tick(&mut self) {
         let now_ms = self.env.clock.monotonic_ms();
         let (image, progress) = (self.log.image(), self.log.progress());
-        let unresponsive = progress
-            .iter()
-            .filter(|status| status.is_down || status.silent_ms >= UNRESPONSIVE_TIMEOUT_MS)
-            .map(|status| status.member_id);
-        let unresponsive: BTreeSet<_> = unresponsive.collect();
-        let members = image.quorum().filter(|member| unresponsive.contains(&member.member_id));
-        self.controller.set_unreachable_brokers(members.map(|member| member.node_id()).collect());
+        let contact = |member: &QuorumMember| {
+            let status = progress.iter().find(|status| status.member_id == member.member_id)?;
+            Some(RaftContact { node_id: member.node_id(), silent_ms: status.silent_ms, is_closed: status.is_down })
+        };
+        self.controller.set_raft_contacts(&Vec::from_iter(image.quorum().filter_map(contact)));
         // No delegation token expires at time 0.
         self.controller.set_wall_clock(if self.env.clock.is_synchronized() { self.env.clock.wall_ms() } else { 0 });
         let TickResult { records, next_ms, elections } = self.controller.tick(now_ms);

@@ -349,6 +349,7 @@ async fn broker_is_unfenced_by_heartbeat_and_fenced_on_timeout() {
         disk: Default::default(),
         sync_latency: Default::default(),
         supported_level: LATEST_LEVEL,
+        unreachable_brokers: Vec::new(),
     };
     let response = with_timeout(handle.heartbeat(heartbeat))
         .await

@@ -1,6 +1,7 @@
 //! Tests the leader's high watermark, acknowledgments and ISR changes against scripted follower fetches.
 
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::min_isr::MinIsr;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_replication::{
     Acks, AlterPartition, Assignment, EpochEnd, FetchPosition, Leader, LogState, NotEnoughReplicas, Registration,
@@ -16,11 +17,11 @@ fn assignment<'a>(partition_epoch: i32, replicas: &'a [BrokerId], isr: &'a [Brok
 }
 
 /// Returns broker 1 as the leader of replicas `1..=replicas`, with a fully flushed log.
-fn new_leader(replicas: i32, isr: &[i32], log_end: i64, high_watermark: i64, min_insync: i32) -> Leader {
+fn new_leader(replicas: i32, isr: &[i32], log_end: i64, high_watermark: i64, min_insync: usize) -> Leader {
     let (replicas, isr): (Vec<_>, _) = ((1..=replicas).map(BrokerId).collect(), BrokerId::from_integers(isr));
     let assignment = assignment(0, &replicas, &isr);
     let log = LogState { start: Offset(0), end: Offset(log_end), flushed: Offset(log_end), last_epoch: PREVIOUS_EPOCH };
-    Leader::new(BrokerId(1), &assignment, &log, Offset(high_watermark), min_insync, 0)
+    Leader::new(BrokerId(1), &assignment, &log, Offset(high_watermark), MinIsr(Some(min_insync)), 0)
 }
 
 fn apply(leader: &mut Leader, partition_epoch: i32, replicas: &[i32], isr: &[i32], now_ms: i64) -> bool {
@@ -84,7 +85,7 @@ fn high_watermark_resumes_from_checkpoint() {
     let log = LogState { start: Offset(5), end: Offset(10), flushed: Offset(10), last_epoch: LeaderEpoch(0) };
     let assignment = assignment(0, &[BrokerId(1), BrokerId(2)], &[BrokerId(1), BrokerId(2)]);
     let initial_high_watermark =
-        |checkpoint| Leader::new(BrokerId(1), &assignment, &log, checkpoint, 1, 0).high_watermark();
+        |checkpoint| Leader::new(BrokerId(1), &assignment, &log, checkpoint, MinIsr(Some(1)), 0).high_watermark();
     assert_eq!(
         (initial_high_watermark(Offset(2)), initial_high_watermark(Offset(30))),
         (Offset(5), Offset(10)),
@@ -139,6 +140,22 @@ fn lagging_follower_leaves_isr_once_change_is_committed() {
     assert_eq!(leader.high_watermark(), 4, "the ISR changes only when the metadata image does");
     assert!(apply(&mut leader, 1, &[1, 2, 3], &[1, 2], MAX_LAG_MS + 5));
     assert_eq!((leader.high_watermark(), leader.in_sync()), (Offset(10), vec![BrokerId(1), BrokerId(2)]));
+}
+
+#[test]
+fn lag_starts_with_the_first_append_after_an_idle_period() {
+    let mut leader = new_leader(3, &[1, 2, 3], 10, 10, 2);
+    for follower in [2, 3] {
+        fetch(&mut leader, follower, 10, 0).expect("the fetch is valid");
+    }
+    let written_ms = 10 * MAX_LAG_MS;
+    write(&mut leader, 11);
+    fetch(&mut leader, 2, 11, written_ms).expect("the fetch is valid");
+    assert_eq!(leader.maybe_alter_isr(written_ms, MAX_LAG_MS), None);
+    write(&mut leader, 12);
+    assert_eq!(leader.maybe_alter_isr(written_ms + MAX_LAG_MS, MAX_LAG_MS), None);
+    let request = leader.maybe_alter_isr(written_ms + MAX_LAG_MS + 1, MAX_LAG_MS).expect("broker 3 lags");
+    assert_eq!(isr(&request), [(1, -1), (2, 2)]);
 }
 
 /// The high watermark must wait for a proposed ISR member. The controller may already have committed the ISR change, so
@@ -300,7 +317,7 @@ fn isr_below_minimum_blocks_acks_all_and_high_watermark() {
     fetch(&mut leader, 2, 10, 0).expect("the fetch is valid");
     assert!(leader.maybe_alter_isr(0, MAX_LAG_MS).is_some());
     assert_eq!(leader.check_in_sync(Acks::All), too_few, "a proposed ISR member does not count");
-    assert!(leader.set_min_insync_replicas(1));
+    assert!(leader.set_min_insync_replicas(MinIsr(Some(1))));
     assert_eq!(leader.high_watermark(), 10);
 }
 
@@ -449,7 +466,7 @@ fn only_a_consecutive_epoch_of_the_same_leader_keeps_its_high_watermark_current(
             &Assignment { leader_epoch, ..assignment(1, &[BrokerId(1), BrokerId(2)], &[BrokerId(1)]) },
             &log,
             Offset(12),
-            2,
+            MinIsr(Some(2)),
             0,
         );
         leader.continue_from(&previous);

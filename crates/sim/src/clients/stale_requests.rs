@@ -64,6 +64,7 @@ async fn send_stale_requests(
         disk: Default::default(),
         sync_latency: Default::default(),
         supported_level: LATEST_LEVEL,
+        unreachable_brokers: Vec::new(),
     };
     if let Ok(Ok(Ok(response))) = timeout(REQUEST_TIMEOUT, controller.heartbeat(heartbeat)).await {
         run.report(Err(processes::stale_heartbeat_violation(&response)));

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::batch::Compression;
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::min_isr::MinIsr;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_replication::{
     Acks, Assignment, EpochEnd, FetchReply, Follower, FollowerAction, Leader, LeaderOffsets, LogState, Registration,
@@ -307,7 +308,14 @@ impl Cluster {
                     replication_factor: REPLICAS.len(),
                     isr: &self.isr,
                 };
-                Role::Leader(Leader::new(BrokerId(id as i32), &assignment, &log, high_watermark, 2, self.now_ms))
+                Role::Leader(Leader::new(
+                    BrokerId(id as i32),
+                    &assignment,
+                    &log,
+                    high_watermark,
+                    MinIsr(Some(2)),
+                    self.now_ms,
+                ))
             } else {
                 Role::Follower(Follower::new(self.leader_epoch, &log, high_watermark))
             };

@@ -13,6 +13,7 @@ use chronik_protocol::types::PartitionId;
 
 use super::Context;
 use super::config_changes::warn_about_ignored_configs;
+use super::describe_configs::with_defaults_for;
 use crate::directory::STRAY_TOPIC_ID;
 use crate::handlers::prelude::*;
 use crate::handlers::{QUOTA_EXCEEDED, TIMEOUT_NOT_POSITIVE, charge_topic_creation, text, wire_name};
@@ -140,14 +141,18 @@ fn topic_result(
         .with_error_message(None)
         .with_num_partitions(num_partitions)
         .with_replication_factor(replication_factor)
-        .with_configs(Some(effective_configs(cx, overrides)))
+        .with_configs(Some(effective_configs(cx, replication_factor as usize, overrides)))
 }
 
 /// Returns the new topic's effective configs and the source of each (KIP-525).
-fn effective_configs(cx: &Context<'_>, overrides: &[(String, String)]) -> Vec<CreatableTopicConfigs> {
+fn effective_configs(
+    cx: &Context<'_>,
+    replication_factor: usize,
+    overrides: &[(String, String)],
+) -> Vec<CreatableTopicConfigs> {
     let described =
         describe_topic(&cx.broker.settings.current(), overrides.iter().map(|(k, v)| (k.as_str(), v.as_str())));
-    let configs = described.into_iter().map(|d| {
+    let configs = with_defaults_for(replication_factor, described).into_iter().map(|d| {
         CreatableTopicConfigs::default()
             .with_name(text(d.name))
             .with_value(d.value.map(text))

@@ -7,7 +7,7 @@ use chronik_config::{
     DescribedConfig, describe_broker, describe_client_metrics, describe_cluster_defaults, describe_group,
     describe_topic,
 };
-use chronik_metadata::image::Configs;
+use chronik_metadata::image::{Configs, MIN_INSYNC_REPLICAS};
 use chronik_metadata::placement::default_replication_factor;
 use chronik_metadata::request::ConfigResource;
 use chronik_protocol::error::ErrorCode;
@@ -16,6 +16,7 @@ use chronik_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use chronik_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
+use chronik_protocol::min_isr::MinIsr;
 use chronik_protocol::types::TopicName;
 
 use super::Context;
@@ -85,22 +86,20 @@ fn describe(
             let name = TopicName::new(&resource.resource_name)
                 .map_err(|e| (ErrorCode::InvalidTopicException, Some(e.to_string())))?;
             let image = cx.broker.controller.image();
-            Ok(match topics::find_by_name(&image, name.as_str()).map_err(|error| (error, None))? {
+            let all = match topics::find_by_name(&image, name.as_str()).map_err(|error| (error, None))? {
                 ResolvedTopic::System(_) => describe_topic(settings, [("cleanup.policy", "compact")].into_iter()),
                 _ => describe_topic(settings, as_pairs(image.topic_configs(name.as_str()))),
-            })
+            };
+            let partitions = image.topic(name.as_str()).into_iter().flat_map(|topic| topic.partitions());
+            Ok(with_defaults_for(partitions.map(|partition| partition.replication_factor()).max().unwrap_or(1), all))
         }
         BROKER if resource.resource_name.is_empty() => {
-            Ok(describe_cluster_defaults(&cx.broker.settings.cluster_wide_settings(&cx.broker.controller.image())))
+            let image = cx.broker.controller.image();
+            let all = describe_cluster_defaults(&cx.broker.settings.cluster_wide_settings(&image));
+            Ok(with_defaults_for(default_replication_factor(&image), all))
         }
         BROKER if resource.resource_name.parse() == Ok(cx.broker.settings.node_id()) => {
-            let mut all = describe_broker(settings);
-            // The default depends on the cluster, so report the replication factor that a new topic would currently
-            // get.
-            let replicas = default_replication_factor(&cx.broker.controller.image()).to_string();
-            let key = all.iter_mut().find(|described| described.name == "default.replication.factor");
-            key.into_iter().for_each(|described| described.set_default(&replicas));
-            Ok(all)
+            Ok(with_defaults_for(default_replication_factor(&cx.broker.controller.image()), describe_broker(settings)))
         }
         BROKER => {
             let message = format!(
@@ -127,6 +126,19 @@ fn describe(
         }
         other => Err((ErrorCode::InvalidRequest, Some(format!("unsupported config resource type {other}")))),
     }
+}
+
+/// Fills in the defaults that depend on the replication factor, which is that of a topic or the one that a new topic
+/// would currently get.
+pub(super) fn with_defaults_for(replication_factor: usize, mut all: Vec<DescribedConfig>) -> Vec<DescribedConfig> {
+    for described in &mut all {
+        match described.name.as_str() {
+            "default.replication.factor" => described.set_default(&replication_factor.to_string()),
+            MIN_INSYNC_REPLICAS => described.set_default(&MinIsr::DEFAULT.of(replication_factor).to_string()),
+            _ => {}
+        }
+    }
+    all
 }
 
 fn as_pairs(configs: &Configs) -> impl Iterator<Item = (&str, &str)> {

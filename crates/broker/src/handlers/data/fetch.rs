@@ -482,6 +482,8 @@ impl<'a> FetchContext<'a> {
             }
             target.watch = Some(partition.watches().add(&self.waiter, id));
             target.progress = None;
+            // A reopened log does not know the position of a follower, which sends it again only if it changes.
+            target.is_in_request = true;
             // The partition may have been closed or deleted just before the fetch subscribed to its changes, so the
             // loop looks it up again.
         }

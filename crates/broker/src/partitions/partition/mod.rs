@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 
 use chronik_config::{FlushMode, TopicConfig};
 use chronik_protocol::batch::BatchHeader;
+use chronik_protocol::min_isr::MinIsr;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionKey, TopicName};
 use chronik_storage::{Log, LogOptions, LogReader, ProducerStates};
 use parking_lot::{Condvar, Mutex};
@@ -245,9 +246,9 @@ impl Partition {
     }
 
     /// Applies a new `min.insync.replicas`, which can advance the high watermark.
-    pub(crate) fn set_min_insync_replicas(&self, min_insync_replicas: i32) {
+    pub(crate) fn set_min_insync_replicas(&self, min_insync_replicas: MinIsr) {
         let mut state = self.state.lock();
-        Arc::make_mut(&mut state.config).min_insync_replicas = min_insync_replicas;
+        Arc::make_mut(&mut state.config).min_insync_replicas = min_insync_replicas.0;
         if let Role::Leader(leader) = &mut state.role
             && leader.set_min_insync_replicas(min_insync_replicas)
         {

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use chronik_config::{FlushMode, TopicConfig};
+use chronik_protocol::min_isr::MinIsr;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_replication::{Assignment, Follower, Leader, LogState};
 use chronik_storage::Log;
@@ -32,7 +33,7 @@ impl Role {
             return Role::Follower(Follower::new(metadata.leader_epoch, &state, high_watermark));
         }
         log.assign_epoch(metadata.leader_epoch);
-        let min_insync_replicas = config.min_insync_replicas;
+        let min_insync_replicas = MinIsr(config.min_insync_replicas);
         Role::Leader(Leader::new(node_id, &assignment(metadata), &state, high_watermark, min_insync_replicas, now_ms))
     }
 

@@ -30,7 +30,7 @@ impl Partition {
         }
     }
 
-    /// Flushes the log of a partition that has no leader in `leader_epoch`, and describes it. `trust` applies unless
+    /// Flushes the log of a partition that needs a leader in `leader_epoch`, and describes it. `trust` applies unless
     /// the log is incomplete. Returns `None` if the replica is in another epoch, in which its log could still change,
     /// or if the flush fails. Blocks the calling thread.
     pub(crate) fn summarize(self: &Arc<Self>, leader_epoch: LeaderEpoch, trust: LogTrust) -> Option<LogSummary> {

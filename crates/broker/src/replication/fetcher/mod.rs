@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
+use super::LeaderProbes;
 use crate::partitions::{Partitions, ReplicationThrottle, ThrottleSide};
 use crate::peers::{Connection, FETCH_VERSION, Peers};
 use crate::settings::LiveSettings;
@@ -57,6 +58,7 @@ struct FetcherContext {
     controller: ControllerHandle,
     partitions: Arc<Partitions>,
     peers: Arc<Peers>,
+    probes: Arc<LeaderProbes>,
     throttle: ReplicationThrottle,
 }
 
@@ -75,8 +77,13 @@ impl ReplicaFetchers {
         peers: Arc<Peers>,
     ) -> Self {
         let throttle = ReplicationThrottle::new(ThrottleSide::Follower, settings.clone());
-        let context = Arc::new(FetcherContext { env, settings, controller, partitions, peers, throttle });
+        let probes = LeaderProbes::new(env.clone(), controller.clone(), peers.clone());
+        let context = Arc::new(FetcherContext { env, settings, controller, partitions, peers, probes, throttle });
         ReplicaFetchers { context, by_leader: Mutex::default() }
+    }
+
+    pub(crate) fn probes(&self) -> Arc<LeaderProbes> {
+        self.context.probes.clone()
     }
 
     /// Starts, updates and stops fetchers for the partitions that differ between two images, so that each of this
@@ -153,6 +160,7 @@ impl Fetcher {
             };
             match fetched {
                 Ok(response) => {
+                    self.context.probes.on_fetched(self.leader);
                     (fetch_timeout, failing_since) = (INITIAL_FETCH_TIMEOUT, None);
                     if std::mem::take(&mut is_disconnected) {
                         info!(leader = %self.leader, "resumed fetching from the leader");
@@ -160,6 +168,7 @@ impl Fetcher {
                     session = self.process_response(session, response).await;
                 }
                 Err(error) => {
+                    self.context.probes.on_fetch_failed(self.leader);
                     let is_lasting = failing_since.get_or_insert_with(Instant::now).elapsed() >= WARNING_DELAY;
                     if is_lasting && !std::mem::replace(&mut is_disconnected, true) {
                         warn!(leader = %self.leader, %error, "cannot fetch from the leader; retrying");

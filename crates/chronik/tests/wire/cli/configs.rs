@@ -59,15 +59,12 @@ fn broker_config_overrides_cluster_default() {
     cli.run(0, &["config", "unset", "message.max.bytes", "--all-brokers"]);
 }
 
-/// A new cluster stores `min.insync.replicas=1` as a cluster-wide dynamic default, as Kafka's controller does.
+/// As in Kafka, the cluster-wide defaults always list `min.insync.replicas`.
 #[test]
 fn min_insync_replicas_has_cluster_default_at_bootstrap() {
     let cli = Cli::start();
     let described = cli.json(0, &["config", "describe", "min.insync.replicas", "--all-brokers"]);
-    assert_eq!(
-        (&described[0]["value"], &described[0]["source"]),
-        (&json!("1"), &json!("DYNAMIC_DEFAULT_BROKER_CONFIG"))
-    );
+    assert_eq!((&described[0]["value"], &described[0]["source"]), (&json!("1"), &json!("DEFAULT_CONFIG")));
 }
 
 #[test]

@@ -73,7 +73,12 @@ fn create_partition(nodes: &Nodes) -> (i32, i32) {
 /// `min.insync.replicas` comes from the nodes' static configuration.
 #[test]
 fn below_min_isr_acks_all_fails_and_elr_can_lead() {
-    let settings = &["min.insync.replicas=2", "broker.heartbeat.interval.ms=300", "unclean.recovery.timeout.ms=1000"];
+    let settings = &[
+        "min.insync.replicas=2",
+        "broker.session.timeout.ms=2000",
+        "broker.heartbeat.interval.ms=300",
+        "unclean.recovery.timeout.ms=1000",
+    ];
     let mut nodes = Nodes::start(3, settings);
     let (leader, follower) = create_partition(&nodes);
     let (_, error) = run(&nodes, 1, &["config", "set", "--broker", "1", "min.insync.replicas=1"], "");

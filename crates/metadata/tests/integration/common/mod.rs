@@ -1,6 +1,6 @@
 //! Shared test helpers: controller fixtures, request builders and random requests.
 
-use chronik_metadata::controller::{Controller, ControllerConfig, Decision, TickResult};
+use chronik_metadata::controller::{Controller, ControllerConfig, Decision, RaftContact, TickResult};
 use chronik_metadata::error::HeartbeatError;
 use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::record::{
@@ -56,7 +56,13 @@ pub fn heartbeat(broker_id: impl Into<BrokerId>) -> impl Fn(&Image) -> BrokerHea
         disk: Default::default(),
         sync_latency: Default::default(),
         supported_level: LATEST_LEVEL,
+        unreachable_brokers: Vec::new(),
     }
+}
+
+/// Returns the Raft leader's view of a node whose process has exited.
+pub fn exited(id: i32) -> RaftContact {
+    RaftContact { node_id: BrokerId(id), silent_ms: 400, is_closed: true }
 }
 
 /// Sends a broker heartbeat, treating all earlier metadata as committed. Then runs the controller's background work,

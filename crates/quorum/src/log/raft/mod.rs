@@ -29,7 +29,7 @@ pub trait Peers: Send + Sync + 'static {
     /// `to` is `None` if the local metadata is too old to list the recipient, which has then contacted this node.
     fn send(&self, to: Option<&QuorumMember>, message: OutgoingMessage);
 
-    /// Returns whether the last connection attempt to `member` was refused. This detects an exited process sooner than
-    /// a timeout does.
+    /// Returns whether the last connection attempt to `member` was refused, and `member` has closed its own connection.
+    /// This detects an exited process sooner than a timeout does.
     fn is_connection_refused(&self, member: &QuorumMember) -> bool;
 }

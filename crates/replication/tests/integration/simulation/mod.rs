@@ -12,6 +12,7 @@ mod recovery;
 use std::collections::{BTreeMap, VecDeque};
 
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::min_isr::MinIsr;
 use chronik_protocol::rng::Rng;
 use chronik_protocol::types::{BrokerId, Offset};
 use chronik_replication::{
@@ -135,7 +136,7 @@ pub struct Simulation {
     rng: Rng,
     now_ms: i64,
     fault: Option<Fault>,
-    min_insync_replicas: i32,
+    min_insync_replicas: MinIsr,
     controller: Controller,
     nodes: Vec<Node>,
     connections: Vec<ControllerConnection>,
@@ -170,7 +171,7 @@ impl Simulation {
         Simulation {
             now_ms: 0,
             fault,
-            min_insync_replicas: 1 + rng.below(2) as i32,
+            min_insync_replicas: MinIsr(Some(1 + rng.below(2) as usize)),
             controller: Controller::new(brokers, replicas, fault),
             nodes: (0..brokers).map(|id| Node::new(BrokerId(id), fault)).collect(),
             connections: (0..brokers).map(|_| ControllerConnection::default()).collect(),

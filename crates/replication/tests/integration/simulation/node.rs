@@ -1,6 +1,7 @@
 //! A simulated broker with one replica, which carries out the actions of `Leader` and `Follower`. Most injected faults
 //! are implemented here.
 
+use chronik_protocol::min_isr::MinIsr;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_replication::{Acks, FetchPosition, FetchReply, Follower, FollowerAction, Leader, LeaderOffsets};
 
@@ -71,7 +72,7 @@ impl Node {
     }
 
     /// Applies a metadata image. A broker that is no longer a replica keeps following until its log is deleted.
-    pub fn apply_image(&mut self, image: &Image, min_insync_replicas: i32, now_ms: i64) {
+    pub fn apply_image(&mut self, image: &Image, min_insync_replicas: MinIsr, now_ms: i64) {
         let is_registered = self.is_registered();
         if !self.has_fault(Fault::LogStartRegresses) {
             self.delete_before(image.log_start);
@@ -119,7 +120,7 @@ impl Node {
         self.pending_produces.clear();
     }
 
-    fn become_leader(&mut self, image: &Image, min_insync_replicas: i32, now_ms: i64) {
+    fn become_leader(&mut self, image: &Image, min_insync_replicas: MinIsr, now_ms: i64) {
         self.resign();
         let mut log = self.log.state();
         if self.has_fault(Fault::JoinsBelowTheEpochStart) {

@@ -13,7 +13,7 @@ use chronik_storage::journal::Journal;
 use tokio::time::{Duration, Instant};
 
 use crate::scenarios::client::{Client, numbered};
-use crate::scenarios::three_nodes::{create_replicated_topic, run_cluster_with, until};
+use crate::scenarios::three_nodes::{SHORT_SESSIONS, create_replicated_topic, run_cluster_with, until};
 
 const LOG_DIR: &str = "/data/t-0";
 const CLEAN_SHUTDOWN_FILE: &str = "/data/.kafka_cleanshutdown";
@@ -120,7 +120,7 @@ enum History {
 fn only_a_replica_that_never_crashed_leads_without_waiting_for_the_other_elr_member() {
     use History::{CleanShutdown, Crash, CrashThenCleanShutdown, OldMarker};
     for history in [CleanShutdown, Crash, CrashThenCleanShutdown, OldMarker] {
-        run_cluster_with(SETTINGS, async move |brokers, [_, returning, lost]| {
+        run_cluster_with(&[SETTINGS, SHORT_SESSIONS].concat(), async move |brokers, [_, returning, lost]| {
             fill(&brokers, &[returning, lost]).await;
             let disk = brokers.with_cluster(move |cluster| cluster.disk(returning)).await;
             stop(&brokers, returning).await;

@@ -14,6 +14,7 @@ mod disk_failures;
 mod duplicate_entries;
 mod elections;
 mod epoch_exhaustion;
+mod failover;
 mod full_disk;
 mod gray_failures;
 mod group_limits;

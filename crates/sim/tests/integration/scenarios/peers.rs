@@ -15,7 +15,8 @@ use tokio::time::{Duration, Instant, sleep};
 
 use crate::scenarios::client::Client;
 use crate::scenarios::three_nodes::{
-    create_replicated_topic, create_topic_request, run_cluster, run_from_startup, until, until_fenced, wait_for,
+    SHORT_SESSIONS, create_replicated_topic, create_topic_request, run_cluster, run_cluster_with, run_from_startup,
+    until, until_fenced, wait_for,
 };
 
 /// A lookup delay that is longer than any test.
@@ -153,7 +154,7 @@ fn election_and_replication_use_remembered_addresses() {
         |network| (0..3).for_each(|node| UNRESOLVABLE(network, node)),
     ];
     for fault in faults {
-        run_cluster(async move |brokers, [controller, first, second]| {
+        run_cluster_with(SHORT_SESSIONS, async move |brokers, [controller, first, second]| {
             on_networks(&brokers, 0..3, fault).await;
             sleep(Duration::from_secs(1)).await;
             let started_at = Instant::now();

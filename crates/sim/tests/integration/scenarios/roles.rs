@@ -13,7 +13,7 @@ use chronik_sim::script::{Brokers, simulate};
 use tokio::time::{Duration, sleep, timeout};
 
 use crate::scenarios::client::Client;
-use crate::scenarios::three_nodes::{create_replicated_topic, create_topic_request, until, wait_for};
+use crate::scenarios::three_nodes::{create_replicated_topic, create_topic_request, until, until_fenced, wait_for};
 
 type Settings = &'static [(&'static str, &'static str)];
 
@@ -104,6 +104,14 @@ fn controllers_vote_and_brokers_serve() {
     // The simulator gives each node a wrong clock, which the nodes report.
     let warnings: Vec<_> = trace.iter().filter(|line| line.contains("WARN") && !line.contains("clock")).collect();
     assert!(warnings.is_empty(), "{warnings:#?}");
+}
+
+#[test]
+fn killed_broker_without_a_controller_listener_is_fenced_early() {
+    run(1, 1, &[CONTROLLER, BROKER, BROKER], async |brokers| {
+        brokers.with_cluster(|cluster| cluster.kill(2, CrashMode::Process)).await;
+        timeout(Duration::from_secs(1), until_fenced(&brokers, 0, 2)).await.expect("the closed port should be noticed");
+    });
 }
 
 #[test]

@@ -13,6 +13,9 @@ const TOPIC_ALREADY_EXISTS: i16 = 36;
 /// How long to wait for an expected event. It is longer than an election and a broker session timeout, but shorter than
 /// the 20 seconds for which a request waits for the broker's metadata to catch up.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
+/// Settings with which a silent broker is fenced within two seconds.
+pub const SHORT_SESSIONS: &[(&str, &str)] =
+    &[("broker.session.timeout.ms", "2000"), ("broker.heartbeat.interval.ms", "300")];
 
 /// Runs `script` while the three brokers are still starting, with `settings` added to the defaults. Returns the trace.
 pub fn run_from_startup(settings: &[(&str, &str)], script: impl AsyncFnOnce(Brokers) + 'static) -> Vec<String> {

@@ -1,0 +1,89 @@
+//! Tests which faults move leaderships, and how soon, with the default settings (decision 0067).
+
+use chronik_env::sim_disk::CrashMode;
+use chronik_metadata::{Image, Partition};
+use chronik_sim::Link;
+use chronik_sim::cluster::{name, node_id};
+use chronik_sim::script::Brokers;
+use tokio::time::{Duration, Instant, sleep};
+
+use crate::scenarios::client::Client;
+use crate::scenarios::three_nodes::{create_replicated_topic, run_cluster, until, until_fenced};
+
+fn partition(image: &Image) -> &Partition {
+    &image.topic("t").expect("the topic should exist").partitions()[0]
+}
+
+async fn set_link(brokers: &Brokers, from: usize, to: usize, link: Link) {
+    brokers.with_cluster(move |cluster| cluster.set_link(&name(from), &name(to), link)).await;
+}
+
+#[test]
+fn paused_node_is_fenced_when_its_session_expires() {
+    // A session starts at the last heartbeat, or when the next controller is elected.
+    for (victim, expected_ms) in [(0, 9_000..10_500), (1, 7_000..9_200)] {
+        run_cluster(async move |brokers, nodes| {
+            let started = Instant::now();
+            brokers.with_cluster(move |cluster| cluster.pause(nodes[victim])).await;
+            until_fenced(&brokers, nodes[2], nodes[victim]).await;
+            assert!(expected_ms.contains(&started.elapsed().as_millis()), "{:?}", started.elapsed());
+        });
+    }
+}
+
+#[test]
+fn killed_node_is_fenced_early_even_if_its_address_disappears() {
+    for (victim, link, limit_ms) in
+        [(0, Link::Up, 1_200), (1, Link::Up, 700), (0, Link::Down, 2_500), (1, Link::Down, 1_500)]
+    {
+        run_cluster(async move |brokers, nodes| {
+            let started = Instant::now();
+            let kill = brokers.with_cluster(move |cluster| {
+                cluster.kill(nodes[victim], CrashMode::Process);
+                nodes.map(|other| cluster.set_link(&name(other), &name(nodes[victim]), link))
+            });
+            kill.await;
+            until_fenced(&brokers, nodes[2], nodes[victim]).await;
+            assert!(started.elapsed().as_millis() < limit_ms, "{victim}, {link:?}: {:?}", started.elapsed());
+        });
+    }
+}
+
+#[test]
+fn firewall_that_rejects_packets_is_not_mistaken_for_an_exit() {
+    for victim in [0, 1] {
+        let trace = run_cluster(async move |brokers, nodes| {
+            let [leader, second, third] = [0, 1, 2].map(|after| nodes[(victim + after) % 3]);
+            let mut client = create_replicated_topic(&brokers, &[leader, second, third]).await;
+            for link in [Link::Rejected, Link::Up] {
+                for (from, to) in [(leader, second), (second, leader), (leader, third), (third, leader)] {
+                    set_link(&brokers, from, to, link).await;
+                }
+                assert_eq!(client.produce("t", 1, "unreplicated").await.0, 0);
+                sleep(Duration::from_secs(5)).await;
+                client = Client::new(brokers.connect(leader).await);
+            }
+            assert_eq!(client.produce("t", -1, "last").await, (0, 3));
+        });
+        assert!(trace.iter().any(|line| line.contains("the metadata quorum has no known leader")));
+        assert!(!trace.iter().any(|line| line.contains("broker fenced")));
+    }
+}
+
+/// A firewall often spares established connections, so the followers lose their leader when they restart.
+#[test]
+fn followers_that_have_left_the_isr_replace_an_unreachable_leader() {
+    run_cluster(async |brokers, [first, second, leader]| {
+        create_replicated_topic(&brokers, &[leader, first, second]).await;
+        for follower in [second, first] {
+            brokers.stop(follower).await;
+            brokers.with_cluster(move |cluster| cluster.kill(follower, CrashMode::Process)).await;
+            set_link(&brokers, follower, leader, Link::Blocked).await;
+            brokers.with_cluster(move |cluster| cluster.boot(follower)).await;
+            brokers.wait_for_start(follower).await.expect("the follower should restart");
+        }
+        until(&brokers, first, "the leader is alone", |image| partition(image).isr() == [node_id(leader)]).await;
+        until(&brokers, first, "all replicas are in sync", |image| partition(image).isr().len() == 3).await;
+        assert_eq!(Client::new(brokers.connect(first).await).produce("t", -1, "second").await, (0, 1));
+    });
+}
