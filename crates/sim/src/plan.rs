@@ -22,8 +22,6 @@ use crate::network::Link;
 const HOUR_MS: u64 = 3_600_000;
 /// The longest default timeout that faults outlast: `replica.lag.time.max.ms` and `unclean.recovery.timeout.ms`.
 pub(crate) const LONGEST_TIMEOUT_MS: u64 = 30_000;
-/// The settings that a plan with default settings still overrides.
-const FORCED_SETTINGS: &[&str] = &["min.insync.replicas"];
 
 /// A kind of fault that a seed can enable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,6 +42,8 @@ pub enum FaultKind {
     Partition,
     /// Some links between nodes fail in one or both directions.
     BrokenLinks,
+    /// Other nodes cannot connect to a node, or it cannot connect to them. Connections in the other direction work.
+    OneWayConnections,
     /// The links of a node go down and up repeatedly.
     FlappingLinks,
     /// The requests or the responses between a node and the clients are delayed until the fault ends.
@@ -96,8 +96,8 @@ const LOCAL_FAULTS: [FaultKind; 11] = [
     FullDisk,
     FailingDisk,
 ];
-const CLUSTER_FAULTS: [FaultKind; 4] = [Partition, BrokenLinks, FlappingLinks, Dns];
 const DATA_LOSS_FAULTS: [FaultKind; 5] = [CorruptFiles, CorruptJournal, Restore, EmptyDisk, IgnoredFsync];
+const CLUSTER_FAULTS: [FaultKind; 5] = [Partition, BrokenLinks, OneWayConnections, FlappingLinks, Dns];
 /// Disk operations that are too rare to fail by chance, each with a part of its path.
 const RARE_CALLS: [(DiskCall, &str); 18] = [
     (DiskCall::Inspect, ""),
@@ -181,6 +181,19 @@ const WORKLOADS: [Workload; 16] = {
     ]
 };
 
+/// An ordinary event that happens alone, after the cluster has recovered from the random faults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Drill {
+    /// Nothing is written for longer than `replica.lag.time.max.ms`. The next writes must shrink no ISR.
+    Idle,
+    /// A leader's inter-node traffic is held for three seconds. No broker may be fenced.
+    Interruption,
+    /// The links to a leader allow no connections. Writes must resume.
+    UnreachableLeader(Link),
+    /// The replicas of a partition are shut down in turn. The last one receives writes, and then loses its disk.
+    LastReplicaLost,
+}
+
 /// A last fault, which follows the random ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finale {
@@ -229,6 +242,8 @@ pub struct Plan {
     pub is_async: bool,
     /// The enabled fault kinds.
     pub kinds: BTreeSet<FaultKind>,
+    /// The event that follows the recovery from the random faults, if any.
+    pub drill: Option<Drill>,
     /// The enabled workloads.
     pub workloads: BTreeSet<Workload>,
     /// The time at which the faults and the workloads end.
@@ -330,7 +345,7 @@ impl Plan {
         let is_checked_often = rng.one_in(2) && !workloads.contains(&Workload::ConsumerGroup);
         settings.extend(is_checked_often.then(|| ("offsets.retention.check.interval.ms", "1000".to_owned())));
         if has_default_settings {
-            settings.retain(|(name, _)| FORCED_SETTINGS.contains(name));
+            settings.clear();
             // The simulator would otherwise use small segments.
             settings.push(("log.segment.bytes", (1 << 30).to_string()));
             // Config reads are linearizable only with `metadata.read.quorum`.
@@ -339,6 +354,15 @@ impl Plan {
         settings.extend((nodes > 1).then(|| ("controller.quorum.bootstrap.servers", servers.join(","))));
         // During an upgrade, a partition that is reduced to one replica gets no removal bound (decision 0050).
         let min_replicas = if upgrades { nodes.min(2) } else { 1 };
+        let drill = match rng.below(10) {
+            _ if nodes < 3 => None,
+            // Damage that is discovered late changes an ISR, so a run with damage gets no drill that forbids this.
+            choice if loses_data => (choice < 3 && replication_factor == 3).then_some(Drill::LastReplicaLost),
+            0 | 1 => Some(Drill::Idle),
+            2 if has_default_settings => Some(Drill::Interruption),
+            3 | 4 => Some(Drill::UnreachableLeader(*rng.pick(&[Link::Blocked, Link::Rejected]))),
+            _ => None,
+        };
         Plan {
             seed,
             has_default_settings,
@@ -352,6 +376,7 @@ impl Plan {
             leaving_node,
             is_async,
             kinds,
+            drill,
             workloads,
             duration_ms: 5_000 + rng.below(10_000) + 10_000 * (time_scale - 1),
             max_latency_ms: 1 + rng.below(20),
@@ -446,6 +471,11 @@ impl Plan {
                     _ => from != to && rng.one_in(3),
                 };
                 cut(all.filter(is_cut).collect())
+            }
+            OneWayConnections => {
+                let direction = *rng.pick(&[0, 1, 1]);
+                let pairs = others.map(|other| both_ways(other)[direction]).collect();
+                vec![Fault::Links { pairs, link: *rng.pick(&[Link::Blocked, Link::Rejected]) }]
             }
             FlappingLinks => cut(others.take(count).flat_map(both_ways).collect()),
             ClientLinks => cut(vec![*rng.pick(&both_ways(clients))]),

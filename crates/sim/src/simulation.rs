@@ -3,6 +3,8 @@
 //! The workloads run while faults are injected. The faults then end, and the cluster must converge within a bound.
 //! Finally, clients compare what the cluster stores with what it has acknowledged.
 
+mod drills;
+
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::Duration;
@@ -132,6 +134,7 @@ impl Simulation<'_> {
             self.run_client("L1: a reassignment did not complete", "final-mover", reassignments::audit)?;
             self.wait_until("L1: the cluster did not converge after a reassignment", has_converged)?;
         }
+        self.run_drill()?;
         if self.plan.finale == Some(Finale::Rollback) {
             // The node returns only when the other nodes have a controller and have committed entries without it.
             let (node, outage) = (self.plan.bad_nodes[0], Outage::Crash(CrashMode::KeepNone));

@@ -25,7 +25,10 @@ pub async fn create_test_topic(run: RunContext) {
 pub async fn create_in_loop(run: RunContext) {
     let mut client = Client::new(&run);
     for name in (0..).map(|number| format!("other-{number}")).take_while(|_| !run.is_over()) {
-        create(&mut client, &name, 1, 1 + run.below(run.plan.replication_factor as u64) as usize, &[]).await;
+        let replicas = 1 + run.below(run.plan.replication_factor as u64) as usize;
+        // By default, one of two replicas can be the only eligible one, and a bad node can lose it.
+        let configs = (replicas == 2 && !run.plan.bad_nodes.is_empty()).then_some(("min.insync.replicas", "2"));
+        create(&mut client, &name, 1, replicas, configs.as_slice()).await;
         if let Some(response) = describe(&mut client, std::slice::from_ref(&name)).await
             && response.topics.iter().any(|topic| topic.error_code == UNKNOWN_TOPIC_OR_PARTITION)
         {

@@ -1,7 +1,7 @@
 //! Checks that the random simulation finds each deliberately injected bug.
 
 use chronik_protocol::fault_injection::{Fault, inject};
-use chronik_sim::plan::{FaultKind, Finale, Plan, Workload};
+use chronik_sim::plan::{Drill, FaultKind, Finale, Plan, Workload};
 
 use crate::seeds::env_number;
 
@@ -34,6 +34,11 @@ fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
         Fault::RepairSkipsReplicas => (plan.nodes > 1 && plan.kinds.contains(&FaultKind::CorruptReplicas), &["D17"]),
         Fault::ElectionIgnoresLogs | Fault::IncompleteReplicaLeads => (corrupts, &["D"]),
         Fault::ReplicaLossUnnoticed | Fault::LocalLogStartTrusted => (corrupts, &["D"]),
+        Fault::SoleReplicaAcknowledges => {
+            (plan.has_default_settings && plan.drill == Some(Drill::LastReplicaLost), &["R4"])
+        }
+        Fault::IdleTimeCountsAsLag => (plan.drill == Some(Drill::Idle), &["R1"]),
+        Fault::UnreachableLeaderStays => (matches!(plan.drill, Some(Drill::UnreachableLeader(_))), &["R3"]),
         Fault::LatestOffsetUnconfirmed => (plan.nodes > 1 && has(Workload::ListOffsets), &["D13"]),
         Fault::CommittedOffsetUnconfirmed => (plan.nodes > 1 && has(Workload::Commits), &["G1"]),
         Fault::JournalLossUnnoticed => (plan.finale == Some(Finale::LateIntactReplica), &["D"]),
