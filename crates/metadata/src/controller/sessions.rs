@@ -396,7 +396,7 @@ impl BrokerSessions {
         transitions
     }
 
-    /// Returns whether the brokers in `to_fence` can leave their ISRs before their sessions expire. After a cluster-wide
+    /// Returns whether the brokers in `to_fence` can leave their ISRs before their sessions expire. After a full
     /// power loss, the first broker to restart must not be removed from an ISR whose other members may all be dead.
     fn may_fence_early(&self, image: &Image, to_fence: &[BrokerId]) -> bool {
         let staying = image.brokers().filter(|broker| !broker.fenced && !to_fence.contains(&broker.id));

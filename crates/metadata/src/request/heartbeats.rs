@@ -91,7 +91,6 @@ pub struct HeartbeatResponse {
     /// Whether the controller is fencing the broker because its disk is full, slow or failed. The response carries this
     /// because the broker may be unable to write the fencing record to its own metadata log.
     #[serde(default)]
-    #[serde(rename = "is_relieved")]
     pub is_fenced_for_disk: bool,
     /// Whether other brokers have been unable to connect to the broker for the session timeout.
     pub is_unreachable: bool,

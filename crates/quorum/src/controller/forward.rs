@@ -177,7 +177,7 @@ mod tests {
         assert_eq!(encode(&heartbeat), request[..]);
 
         let bytes = b"\x86\xacis_caught_up\xc3\xa9is_fenced\xc2\xb0should_shut_down\xc2\xacdiffers_from\xc0\
-            \xabis_relieved\xc2\xaeis_unreachable\xc3";
+            \xb2is_fenced_for_disk\xc2\xaeis_unreachable\xc3";
         let response: HeartbeatResponse = decode(bytes).expect("the response is valid");
         assert!(response.is_unreachable);
         assert_eq!(encode(&response), bytes[..]);
