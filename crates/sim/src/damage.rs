@@ -215,7 +215,9 @@ impl Saboteur {
         let corruption =
             *rng.pick(&[FlipBit, FlipBit, FlipBitNearEnd, Truncate, TruncateAtBatch, Empty, Delete, DeleteDirectory]);
         if let Some((loss, other)) = Loss::pair(&path, corruption) {
-            if self.losses.contains(&(node, other)) {
+            // A node has no copy of its identity until it has joined.
+            let has_copy = || disk.exists(&parent.join("quorum-members")).unwrap_or(false);
+            if self.losses.contains(&(node, other)) || loss == Loss::Identity && !has_copy() {
                 return;
             }
             self.losses.insert((node, loss));

@@ -145,12 +145,15 @@ pub async fn delete_lost_records(run: RunContext) {
     .await;
 }
 
-/// Returns whether `offset` is corrupt on a replica and intact on none, or `None` if a replica does not respond.
+/// Returns whether `offset` is corrupt on a replica and intact on none that can supply it, or `None` if a replica does
+/// not respond.
 async fn is_lost(run: &RunContext, offset: i64) -> Option<bool> {
     let image = run.checker.lock().newest_image()?;
     let topic = image.topic(TOPIC)?;
+    let partition = &topic.partitions()[0];
+    let is_unmergeable = partition.leader >= 0 && cannot_merge(run, &host_of(partition.leader), offset);
     let mut is_corrupt = false;
-    for replica in topic.partitions()[0].replicas() {
+    for replica in if is_unmergeable { partition.isr() } else { partition.replicas() } {
         let run = RunContext { topic_id: Some(topic.id), ..run.only(&host_of(*replica)) };
         // With the epoch of another broker, the request also reads above the replica's high watermark.
         let (mut request, _) = fetch_request(&run, 0, offset, 1);
@@ -164,6 +167,15 @@ async fn is_lost(run: &RunContext, offset: i64) -> Option<bool> {
         is_corrupt |= data.error_code == ErrorCode::CorruptMessage.code();
     }
     Some(is_corrupt)
+}
+
+/// Returns whether `leader` cannot take `offset` from an out-of-sync replica, because it has reported that the records
+/// do not fit or because the start of the corrupt range is lost. This is a known limitation, which
+/// `only_in_sync_replica_needs_an_operator_after_it_loses_a_compacted_segment` shows.
+fn cannot_merge(run: &RunContext, leader: &str, offset: i64) -> bool {
+    let warning = format!("{leader} WARN corrupt or missing records cannot be repaired in place");
+    run.trace.last(usize::MAX, &warning).iter().any(|line| line.contains(TOPIC))
+        || offset > 0 && offset == run.history.lock().unclean.log_start
 }
 
 /// Checks, after all faults have ended, that the partition accepts a record and that all replicas have the same log.

@@ -7,6 +7,7 @@ use chronik_env::sim_disk::CrashMode;
 use chronik_metadata::Image;
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::builder::BatchBuilder;
+use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use chronik_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId, TopicName};
 use chronik_protocol::records::candidates;
@@ -84,6 +85,16 @@ async fn crash(brokers: &Brokers, node: usize, observer: usize) {
     until_fenced(brokers, observer, node).await;
 }
 
+/// Empties the segment with the key `kept`, and optionally `index-summaries`.
+async fn empty_files(brokers: &Brokers, node: usize, loses_summaries: bool) {
+    let disk = brokers.with_cluster(move |cluster| cluster.disk(node)).await;
+    for (name, bytes) in read_files(&disk, "/data/t-0") {
+        if bytes.windows(4).any(|key| key == b"kept") || loses_summaries && name == "index-summaries" {
+            disk.corrupt(&Path::new("/data/t-0").join(name), Vec::clear).expect("the file should exist");
+        }
+    }
+}
+
 async fn restart(brokers: &Brokers, node: usize) {
     brokers.with_cluster(move |cluster| cluster.start(node)).await;
     brokers.wait_for_start(node).await.expect("the broker should start");
@@ -155,12 +166,7 @@ fn emptied_compacted_segment_is_repaired_only_if_the_index_summaries_are_intact(
             put(&mut client, "last", Some("v")).await;
             brokers.stop(nodes[1]).await;
             crash(&brokers, nodes[1], nodes[0]).await;
-            let disk = brokers.with_cluster(move |cluster| cluster.disk(nodes[1])).await;
-            for (name, bytes) in read_files(&disk, "/data/t-0") {
-                if bytes.windows(4).any(|key| key == b"kept") || loses_summaries && name == "index-summaries" {
-                    disk.corrupt(&Path::new("/data/t-0").join(name), Vec::clear).expect("the file should exist");
-                }
-            }
+            empty_files(&brokers, nodes[1], loses_summaries).await;
             restart(&brokers, nodes[1]).await;
             let is_in_sync =
                 |image: &Image| image.topic("t").is_some_and(|topic| topic.partitions()[0].isr().len() == 3);
@@ -168,4 +174,32 @@ fn emptied_compacted_segment_is_repaired_only_if_the_index_summaries_are_intact(
             until_keys(&brokers, &nodes[1..2], expected).await;
         });
     }
+}
+
+/// See "Corruption is not always detected or repaired" in docs/limitations.md.
+#[test]
+fn only_in_sync_replica_needs_an_operator_after_it_loses_a_compacted_segment() {
+    run_cluster_with(SETTINGS, async |brokers, [controller, leader, follower]| {
+        let mut client = create_compacted_topic(&brokers, &[leader, follower]).await;
+        put(&mut client, "gone", None).await;
+        until_keys(&brokers, &[leader, follower], &["kept"]).await;
+        client.alter_config("t", "segment.ms", "600000").await;
+        client.alter_config("t", "retention.ms", "-1").await;
+        client.alter_config("t", "cleanup.policy", "compact,delete").await;
+        crash(&brokers, follower, controller).await;
+        put(&mut client, "last", Some("v")).await;
+        brokers.stop(leader).await;
+        crash(&brokers, leader, controller).await;
+        empty_files(&brokers, leader, false).await;
+        restart(&brokers, follower).await;
+        restart(&brokers, leader).await;
+
+        let warnings = || brokers.with_cluster(|cluster| cluster.trace().last(1, "cannot be repaired in place"));
+        wait_for(&brokers, "the repair fails", async { while warnings().await.is_empty() {} }).await;
+        let mut client = Client::new(brokers.connect(leader).await);
+        let is_unreadable = async { while client.fetch("t", 2).await.0 != ErrorCode::KafkaStorageError.code() {} };
+        wait_for(&brokers, "the leader cannot read the record", is_unreadable).await;
+        client.delete_records("t", 4).await;
+        assert_eq!(client.read_all("t").await, ["v"]);
+    });
 }
