@@ -120,9 +120,11 @@ impl Partitions {
         let report = |partition: Arc<Partition>| {
             let key = partition.key;
             let metadata = image.partition(key.topic_id, key.index)?;
+            // A leader of last resort can be rebuilt once another replica has caught up with it.
+            let has_successor = metadata.isr().len() > 1 && partition.rebuild_offset().is_some();
             let must_leave = metadata.leader >= 0
                 && (metadata.is_in_isr_or_elr(self.settings.node_id()) || partition.needs_epoch_for_rebuild())
-                && !self.is_last_resort(key, metadata);
+                && (has_successor || !self.is_last_resort(key, metadata));
             let log =
                 LogSummary { trust: LogTrust::Incomplete, last_epoch: LeaderEpoch::UNKNOWN, end_offset: Offset(0) };
             let leader_epoch = metadata.leader_epoch;

@@ -85,11 +85,12 @@ async fn crash(brokers: &Brokers, node: usize, observer: usize) {
     until_fenced(brokers, observer, node).await;
 }
 
-/// Empties the segment with the key `kept`, and optionally `index-summaries`.
+/// Empties the segments with the keys `kept` and `gone`, and optionally `index-summaries`.
 async fn empty_files(brokers: &Brokers, node: usize, loses_summaries: bool) {
     let disk = brokers.with_cluster(move |cluster| cluster.disk(node)).await;
     for (name, bytes) in read_files(&disk, "/data/t-0") {
-        if bytes.windows(4).any(|key| key == b"kept") || loses_summaries && name == "index-summaries" {
+        if bytes.windows(4).any(|key| key == b"kept" || key == b"gone") || loses_summaries && name == "index-summaries"
+        {
             disk.corrupt(&Path::new("/data/t-0").join(name), Vec::clear).expect("the file should exist");
         }
     }
@@ -176,26 +177,46 @@ fn emptied_compacted_segment_is_repaired_only_if_the_index_summaries_are_intact(
     }
 }
 
-/// See "Corruption is not always detected or repaired" in docs/limitations.md.
+/// Writes the key `last` while the follower is down, makes the leader lose its compacted segments, and starts both.
+/// Returns when the leader has failed to repair them in place.
+async fn lose_segments_of_only_in_sync_replica(brokers: &Brokers, [controller, leader, follower]: [usize; 3]) {
+    let mut client = Client::new(brokers.connect(leader).await);
+    for (key, value) in [("segment.ms", "600000"), ("retention.ms", "-1"), ("cleanup.policy", "compact,delete")] {
+        client.alter_config("t", key, value).await;
+    }
+    put(&mut client, "last", Some("v")).await;
+    brokers.stop(leader).await;
+    crash(brokers, leader, controller).await;
+    empty_files(brokers, leader, false).await;
+    restart(brokers, follower).await;
+    restart(brokers, leader).await;
+    let warnings = || brokers.with_cluster(|cluster| cluster.trace().last(1, "cannot be repaired in place"));
+    wait_for(brokers, "the repair fails", async { while warnings().await.is_empty() {} }).await;
+}
+
 #[test]
-fn only_in_sync_replica_needs_an_operator_after_it_loses_a_compacted_segment() {
-    run_cluster_with(SETTINGS, async |brokers, [controller, leader, follower]| {
+fn incomplete_leader_is_rebuilt_once_another_replica_has_caught_up() {
+    run_cluster_with(SETTINGS, async |brokers, nodes @ [controller, leader, follower]| {
         let mut client = create_compacted_topic(&brokers, &[leader, follower]).await;
         put(&mut client, "gone", None).await;
         until_keys(&brokers, &[leader, follower], &["kept"]).await;
-        client.alter_config("t", "segment.ms", "600000").await;
-        client.alter_config("t", "retention.ms", "-1").await;
-        client.alter_config("t", "cleanup.policy", "compact,delete").await;
         crash(&brokers, follower, controller).await;
-        put(&mut client, "last", Some("v")).await;
-        brokers.stop(leader).await;
-        crash(&brokers, leader, controller).await;
-        empty_files(&brokers, leader, false).await;
-        restart(&brokers, follower).await;
-        restart(&brokers, leader).await;
+        lose_segments_of_only_in_sync_replica(&brokers, nodes).await;
+        until_keys(&brokers, &[leader, follower], &["kept", "last"]).await;
+    });
+}
 
-        let warnings = || brokers.with_cluster(|cluster| cluster.trace().last(1, "cannot be repaired in place"));
-        wait_for(&brokers, "the repair fails", async { while warnings().await.is_empty() {} }).await;
+/// The follower cannot catch up, because it lacks a record that the leader has lost. See "Corruption is not always
+/// detected or repaired" in docs/limitations.md.
+#[test]
+fn only_in_sync_replica_needs_an_operator_after_it_loses_a_compacted_segment() {
+    run_cluster_with(SETTINGS, async |brokers, nodes @ [controller, leader, follower]| {
+        let mut client = create_compacted_topic(&brokers, &[leader, follower]).await;
+        crash(&brokers, follower, controller).await;
+        put(&mut client, "gone", None).await;
+        until_keys(&brokers, &[leader], &["kept", "-gone"]).await;
+        lose_segments_of_only_in_sync_replica(&brokers, nodes).await;
+
         let mut client = Client::new(brokers.connect(leader).await);
         let is_unreadable = async { while client.fetch("t", 2).await.0 != ErrorCode::KafkaStorageError.code() {} };
         wait_for(&brokers, "the leader cannot read the record", is_unreadable).await;
