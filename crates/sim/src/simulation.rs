@@ -112,10 +112,15 @@ impl Simulation<'_> {
         }
         self.set_faults(Vec::new())?;
         self.cluster.network().retransmit_now();
-        self.wait_until("L1: the workloads did not finish", |cluster| cluster.running_clients().next().is_none())?;
         if unclean::may_be_damaged(plan) {
+            // The removal of a node cannot finish while a new replica waits for a lost record.
+            self.wait_until("L1: the workloads did not finish, or a node did not start", |cluster| {
+                cluster.running_clients().all(|name| name == "remover")
+                    && plan.staying_nodes().all(|node| cluster.start_result(node) == Some(Ok(())))
+            })?;
             self.run_client("L1: a damaged partition does not serve", "trimmer", unclean::delete_lost_records)?;
         }
+        self.wait_until("L1: the workloads did not finish", |cluster| cluster.running_clients().next().is_none())?;
         self.wait_until("L1: the cluster did not converge", has_converged)?;
         if !plan.old_nodes.is_empty() {
             let old: Vec<_> = plan.staying_nodes().filter(|node| self.cluster.is_old(*node)).collect();
