@@ -37,8 +37,9 @@ pub(crate) struct Origin {
     pub(crate) connection_id: u64,
     /// This node's roles before the request reached its socket.
     pub(crate) arrival: Arrival,
-    /// The metadata offset at which the connection's previous request started, or at which it was accepted.
-    pub(crate) sent_after: Offset,
+    /// The metadata offset at which the connection was accepted or its last transaction request completed. Other
+    /// requests do not advance it, because a client can pipeline an EndTxn behind them.
+    pub(crate) sent_after: Arc<Mutex<Offset>>,
     /// Whether the handler of this connection's most recently started request is suspended and has not applied its
     /// changes yet. The next pipelined request must not start while this is set.
     pub(crate) has_pending_effects: Arc<AtomicBool>,
@@ -69,7 +70,7 @@ impl Origin {
             is_controller_listener: false,
             connection_id,
             arrival: Arrival::BEFORE_START,
-            sent_after: Offset::UNKNOWN,
+            sent_after: Arc::new(Mutex::new(Offset::UNKNOWN)),
             has_pending_effects: Arc::default(),
             sequence_gaps: Arc::default(),
             audited_restore: Arc::default(),

@@ -35,10 +35,11 @@ impl Arrival {
 
     /// Returns whether the node may still forward an administrative request to the controller of `epoch`.
     pub fn may_forward(&self, image: &Image, epoch: LeaderEpoch) -> bool {
+        let is_reelected = image.controller() == Some(self.node_id)
+            && self.controller_epoch.is_some_and(|own| own.saturating_add(1) == epoch);
         // A drained controller resigns voluntarily, so its clients are still waiting for its responses.
-        let was_replaced = self.controller_epoch.is_some_and(|own| own != epoch)
-            && image.controller() != Some(self.node_id)
-            && !image.is_drained(self.node_id);
+        let was_replaced =
+            self.controller_epoch.is_some_and(|own| own != epoch) && !is_reelected && !image.is_drained(self.node_id);
         !was_replaced && !self.precedes_fencing(image)
     }
 }

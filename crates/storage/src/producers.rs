@@ -203,7 +203,7 @@ impl ProducerStates {
 
     /// Remembers a rejected batch that its producer may send again, so that no later batch is appended first.
     pub(crate) fn record_rejection(&mut self, header: &BatchHeader, now_ms: i64) {
-        if !header.has_producer_id() || self.active(header, now_ms).is_some() {
+        if !header.has_producer_id() || header.base_sequence < 0 || self.active(header, now_ms).is_some() {
             return;
         }
         let key = (header.producer_id, header.producer_epoch);

@@ -20,7 +20,7 @@ from system.harness.process import TIMEOUT_S
 from system.harness.produce import produce_request
 from system.harness.raw_client import RawClient, first_partition
 
-NOT_LEADER, NOT_COORDINATOR, NOT_ENOUGH_REPLICAS, NOT_CONTROLLER = 6, 16, 19, 41
+NOT_LEADER, MESSAGE_TOO_LARGE, NOT_COORDINATOR, NOT_ENOUGH_REPLICAS, NOT_CONTROLLER = 6, 10, 16, 19, 41
 OUT_OF_ORDER_SEQUENCE, INVALID_TXN_STATE, CONCURRENT_TRANSACTIONS, PRODUCER_FENCED = 45, 48, 51, 90
 
 
@@ -45,9 +45,9 @@ class RawProducer:
 
         self.cluster.wait_until("the partition is added", lambda: any(map(is_added, self.cluster)))
 
-    def produce_request(self, sequence: int) -> Any:
+    def produce_request(self, sequence: int, key_bytes: int = 0) -> Any:
         batch = DefaultRecordBatchBuilder(2, 0, True, **self.ids, base_sequence=sequence, batch_size=1024)
-        batch.append(0, None, None, b"%d" % sequence, [])
+        batch.append(0, None, bytes(key_bytes), b"%d" % sequence, [])
         data = [("t", [(0, bytes(batch.build()))])]
         return ProduceRequest[9](transactional_id=self.name, acks=-1, timeout_ms=30_000, topic_data=data)
 
@@ -189,12 +189,13 @@ def test_delayed_end_does_not_end_the_next_transaction_on_the_same_coordinator(s
         producer.call(producer.end_request(commit=False))
         producer.begin()
         producer.write(1)
+        abandoned.request(wire.metadata_request([]))
         assert abandoned.request(producer.end_request(commit=False)).error_code == CONCURRENT_TRANSACTIONS
     producer.call(producer.end_request(commit=True))
     assert read(cluster.bootstrap, "t", "read_committed", "1") == ["1"]
 
 
-@pytest.mark.parametrize("error", [INVALID_TXN_STATE, NOT_ENOUGH_REPLICAS], ids=["not-added", "below-min-isr"])
+@pytest.mark.parametrize("error", [INVALID_TXN_STATE, NOT_ENOUGH_REPLICAS, MESSAGE_TOO_LARGE])
 def test_second_batch_cannot_overtake_a_rejected_first_batch(start_cluster, error) -> None:
     cluster = start_cluster(3 if error == NOT_ENOUGH_REPLICAS else 1)
     client = RawClient(cluster)
@@ -204,7 +205,8 @@ def test_second_batch_cannot_overtake_a_rejected_first_batch(start_cluster, erro
         producer.begin()
         cluster[3].stop()
         client.elect_preferred("t", cluster.nodes[:2])
-    assert producer.call(producer.produce_request(0), produced, error).error_code == error
+    first = producer.produce_request(0, key_bytes=2 << 20 if error == MESSAGE_TOO_LARGE else 0)
+    assert producer.call(first, produced, error).error_code == error
 
     cluster.start()
     client.elect_preferred("t", cluster.nodes)

@@ -79,11 +79,10 @@ impl Arrivals {
 
     /// Dates a request that arrived during startup from the end of startup.
     pub(super) fn after_start(&self, mut origin: Origin) -> Origin {
-        if let Some(first) = self.first.get() {
-            origin.sent_after = origin.sent_after.max(first.offset);
-            if origin.arrival == Arrival::BEFORE_START {
-                origin.arrival = *first;
-            }
+        if origin.arrival == Arrival::BEFORE_START
+            && let Some(first) = self.first.get()
+        {
+            origin.arrival = *first;
         }
         origin
     }

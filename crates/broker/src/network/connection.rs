@@ -635,9 +635,8 @@ impl Connection {
     }
 
     /// Starts a client's request. A large request is decoded and handled on a bulk thread.
-    fn handle_client_request(&mut self, frame: Bytes) -> (PendingResponse, Scheduling) {
+    fn handle_client_request(&self, frame: Bytes) -> (PendingResponse, Scheduling) {
         let origin = self.origin.clone();
-        self.origin.sent_after = self.network.api.metadata_offset();
         if let Some(parsed) = frame::parse_small_request(frame.clone()) {
             return start_request(&self.network, origin, Ok(parsed));
         }

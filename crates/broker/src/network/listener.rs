@@ -225,7 +225,7 @@ fn admit(
     }
     let mut origin = Origin::new(peer, incoming.local(), listener, network.connections.next_id());
     origin.arrival = arrival;
-    origin.sent_after = network.api.metadata_offset();
+    *origin.sent_after.lock() = network.api.metadata_offset();
     origin.is_controller_listener = config.listeners.get(listener).is_some_and(|listener| listener.controller);
     let pool = pools[origin.connection_id as usize % pools.len()].clone();
     // Listeners that only nodes use bypass the thread for clients' handshakes.

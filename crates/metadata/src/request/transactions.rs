@@ -20,7 +20,7 @@ pub struct Transactions {
 pub struct Receipt {
     /// The request's arrival at the coordinator.
     pub arrival: Arrival,
-    /// The coordinator's metadata offset when it started the previous request of the same connection.
+    /// The coordinator's metadata offset when it accepted the connection or last answered a transaction request on it.
     pub sent_after: Offset,
 }
 

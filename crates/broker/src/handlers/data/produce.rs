@@ -7,6 +7,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use bytes::Bytes;
 use chronik_metadata::Image;
 use chronik_metadata::controller::AUDIT_TOPIC_ID;
+use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::produce_request::TopicProduceData;
 use chronik_protocol::messages::produce_response::{
@@ -26,7 +27,7 @@ use crate::handlers::prelude::*;
 use crate::handlers::text;
 use crate::log_limit::log_limited;
 use crate::metrics::LogMetrics;
-use crate::partitions::{Partitions, ProduceError, ProducerChecks, produce_rules};
+use crate::partitions::{Partition, Partitions, ProduceError, ProducerChecks, produce_rules};
 use crate::quotas::QuotaType;
 use crate::time_slice::TimeSlice;
 use crate::topics::{self, ResolvedTopic};
@@ -272,7 +273,8 @@ async fn append_partition(
         .in_order(partitions.open(topic, index, Partitions::get_leader))
         .await
         .map_err(|e| reject(topics::deleted_topic_error(e, cx.version() >= FIRST_WITH_TOPIC_IDS), None))?;
-    check_arrival(cx, partition.key).map_err(|error| reject(error, None))?;
+    let remember = |rejection: &ProduceRejection| remember_rejection(cx, &partition, records, rejection.error);
+    check_arrival(cx, partition.key).map_err(|error| reject(error, None)).inspect_err(remember)?;
     if !restored.is_empty() {
         if !records.is_empty() {
             return Err(reject(ErrorCode::InvalidRequest, Some("restored batches cannot accompany records".into())));
@@ -287,7 +289,7 @@ async fn append_partition(
     rules.max_decompressed_bytes = rules.max_decompressed_bytes.min(max_decompressed_bytes);
     rules.timestamp_before_max_ms = rules.timestamp_before_max_ms.saturating_add(cx.broker.env.clock.uncertainty_ms());
     let size = records.len();
-    let batch = validate::validate(records, &rules, now_ms).map_err(|e| invalid(&e))?;
+    let batch = validate::validate(records, &rules, now_ms).map_err(|e| invalid(&e)).inspect_err(remember)?;
     if batch.header.is_transactional() && topic.partition(index).is_none() {
         // The partition was created after the transaction was prepared, so a failed verification would not be final.
         return Err(reject(ErrorCode::UnknownTopicOrPartition, None));
@@ -311,7 +313,8 @@ async fn append_partition(
                 reject(if is_unknown_topic_id { ErrorCode::UnknownTopicId } else { e.code() }, Some(e.to_string()));
             let needs_leader_check = e.code() == ErrorCode::OutOfOrderSequenceNumber;
             ProduceRejection { leadership: needs_leader_check.then_some((partition.key, epoch)), ..rejection }
-        })?;
+        })
+        .inspect_err(remember)?;
     cx.broker.metrics.record_produce(count as u64, size as u64);
     partition.traffic().record_produce(count as u64, size as u64);
     let response = PartitionProduceResponse::default()
@@ -326,6 +329,16 @@ async fn append_partition(
         waits_for_followers,
         leadership: None,
     })
+}
+
+/// Keeps a producer's later batches behind a rejected one on every connection. As in Kafka, this includes an invalid
+/// transactional batch, which its producer may split and send again.
+fn remember_rejection(cx: &Context<'_>, partition: &Partition, records: &[u8], error: ErrorCode) {
+    if let Some(header) = BatchHeader::parse(records).filter(BatchHeader::has_producer_id)
+        && (header.is_transactional() || RETRIABLE_ERRORS.contains(&error))
+    {
+        partition.record_rejection(&header, cx.broker.env.clock.latest_wall_ms());
+    }
 }
 
 /// Waits until the records are acknowledged as `acks` requires. `deadline` applies only when waiting for followers,

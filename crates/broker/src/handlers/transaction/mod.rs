@@ -41,7 +41,7 @@ pub(super) async fn submit(
     // An administrator sends an abort to a partition's leader, not to the coordinator.
     let is_for_coordinator = !matches!(operation, TransactionOperation::Abort { .. });
     let receipt =
-        is_for_coordinator.then_some(Receipt { arrival: cx.origin.arrival, sent_after: cx.origin.sent_after });
+        is_for_coordinator.then_some(Receipt { arrival: cx.origin.arrival, sent_after: *cx.origin.sent_after.lock() });
     let result = if cx.broker.controller.image().supports_transactions() {
         cx.broker
             .partitions
@@ -52,6 +52,7 @@ pub(super) async fn submit(
     } else {
         Err(TransactionError::Unsupported)
     };
+    *cx.origin.sent_after.lock() = cx.broker.controller.image().offset();
     result.map_err(|error| {
         let code = error.code_for(has_producer_fenced, false);
         // The responses have no error message, so only the log can name the limit that an operator may have to raise.

@@ -162,22 +162,6 @@ impl Partition {
         now_ms: i64,
         checks: ProducerChecks<'_>,
     ) -> Result<Appended, ProduceError> {
-        let header = batch.header;
-        self.try_append(batch, acks, now_ms, checks).inspect_err(|error| {
-            let is_final = matches!(error, ProduceError::Sequence(_) | ProduceError::LargerThanSegment);
-            if header.has_producer_id() && !is_final {
-                self.state.lock().log.record_rejection(&header, now_ms);
-            }
-        })
-    }
-
-    fn try_append(
-        self: &Arc<Self>,
-        batch: ValidatedBatch,
-        acks: Acks,
-        now_ms: i64,
-        checks: ProducerChecks<'_>,
-    ) -> Result<Appended, ProduceError> {
         self.dir.health().check_writable()?;
         let mut state = self.state.lock();
         let leader_epoch = state.writable_epoch(acks)?;
@@ -219,6 +203,11 @@ impl Partition {
             log_start_offset: state.log.log_start_offset(),
             ack,
         })
+    }
+
+    /// Remembers a rejected batch that its producer may send again, so that no later batch is appended first.
+    pub(crate) fn record_rejection(&self, header: &BatchHeader, now_ms: i64) {
+        self.state.lock().log.record_rejection(header, now_ms);
     }
 
     /// Appends valid and contiguous restored batches, but only if they start at the log end offset. A repeated request
