@@ -32,3 +32,12 @@ test("a reassignment shows its progress, and lost nodes show no stale figures", 
   await shows(page, "Node 1 is unreachable");
   await expect(page.getByRole("table")).toHaveCount(0);
 });
+
+test.describe("with all nodes in one rack", () => {
+  test.use({ flags: "--nodes=3 --set=broker.rack=east" });
+
+  test("the overview says that the loss of the rack is not survived", async ({ page }) => {
+    await page.goto("/");
+    await shows(page, "Without rack east, the metadata quorum would have no majority");
+  });
+});

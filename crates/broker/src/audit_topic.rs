@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_env::Env;
 use chronik_metadata::controller::{AUDIT_TOPIC, AUDIT_TOPIC_ID};
-use chronik_metadata::placement::{ReplicaPlacer, default_replication_factor};
-use chronik_metadata::request::{AlterPartitionReassignments, CreateTopics, NewTopic, Reassignment};
+use chronik_metadata::placement::default_replication_factor;
+use chronik_metadata::request::{CreateTopics, NewTopic};
 use chronik_metadata::{Image, Topic};
 use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::error::ErrorCode;
@@ -38,8 +38,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 /// Number of consecutive failed writes at which a warning is logged. Fewer failures are normal during a leader change.
 const WARN_AFTER_FAILURES: u64 = 20;
-/// How often the audit log writer checks whether the audit topic needs more replicas, while it has no events to write.
-const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The time without events after which the connection to the partition leader is closed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Configuration of the audit topic, independent of the broker's topic defaults. Retention is 90 days or 4 GiB.
 const CONFIGS: [(&str, &str); 5] = [
     ("cleanup.policy", "delete"),
@@ -74,8 +74,7 @@ impl AuditTopicWriter {
     async fn run(&self) {
         let (mut leader_connection, mut failures) = (None, 0);
         loop {
-            self.maybe_add_replicas(&self.controller.image()).await;
-            let Ok(events) = timeout(IDLE_CHECK_INTERVAL, self.audit.peek_batch(BATCH_BYTES)).await else {
+            let Ok(events) = timeout(IDLE_TIMEOUT, self.audit.peek_batch(BATCH_BYTES)).await else {
                 leader_connection = None;
                 continue;
             };
@@ -153,34 +152,11 @@ impl AuditTopicWriter {
             configs: CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
         };
         let request =
-            CreateTopics { topics: vec![topic], validate_only: false, defaults: self.settings.topic_defaults(image) };
+            CreateTopics { topics: vec![topic], validate_only: false, defaults: self.settings.topic_defaults() };
         for created in self.controller.create_topics(request).await? {
             created.result?;
         }
         Ok(())
-    }
-
-    /// Adds replicas to the audit partition as brokers join, up to the default replication factor. Does nothing unless
-    /// this broker leads the partition.
-    async fn maybe_add_replicas(&self, image: &Image) {
-        let (replication_factor, node_id) = (default_replication_factor(image), self.settings.node_id());
-        let Some(metadata) =
-            image.partition(AUDIT_TOPIC_ID, PartitionId(0)).filter(|metadata| metadata.leader == node_id)
-        else {
-            return;
-        };
-        if metadata.is_reassigning() || metadata.replicas().len() >= replication_factor {
-            return;
-        }
-        let Ok(replicas) = ReplicaPlacer::from_image(image, false).place(metadata.replicas(), replication_factor)
-        else {
-            return;
-        };
-        let partitions =
-            vec![Reassignment { topic: AUDIT_TOPIC.to_owned(), partition: PartitionId(0), replicas: Some(replicas) }];
-        let request = AlterPartitionReassignments { partitions, allow_replication_factor_change: true };
-        // The error is ignored because the next call retries the reassignment.
-        let _ = self.controller.alter_partition_reassignments(request).await;
     }
 }
 

@@ -4,10 +4,12 @@
 use std::collections::BTreeSet;
 
 use chronik_client::{Client, ClientError, Quorum};
+use chronik_metadata::availability::{RackLoss, Redundancy};
 use chronik_protocol::api;
 use chronik_views::MAX_VOTER_LAG_MS;
 use chronik_views::NODE_QUERY_TIMEOUT;
 use chronik_views::disk_space::DiskUsage;
+use chronik_views::redundancy::{self, missing_replicas, rack_problem};
 use chronik_views::repair_steps::repair_steps;
 use chronik_views::replicas::stored_topics;
 use clap::{Args, Subcommand};
@@ -109,6 +111,7 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
     let failures = brokers.failure_count() + members.as_ref().map_or(0, Report::failure_count);
     // Without a controller, the metadata can be outdated, and none of the steps would work.
     let steps = if quorum.is_ok() { repair_steps(client, &metadata).await } else { Vec::new() };
+    let redundancy = if quorum.is_ok() { redundancy::query(client).await } else { None };
     match output {
         Output::Json => {
             let quorum_json = |quorum: &Quorum| {
@@ -121,7 +124,7 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
                 "cluster_id": cluster_id, "controller": controller_id, "brokers": brokers.json(),
                 "topics": topics, "partitions": count, "leaderless_partitions": leaderless,
                 "under_replicated_partitions": under_replicated, "quorum": quorum.as_ref().ok().map(|described| described.as_ref().map(quorum_json)),
-                "repair_steps": steps,
+                "repair_steps": steps, "redundancy": redundancy.as_ref().map(redundancy_json),
             }))?;
         }
         Output::Table => {
@@ -137,6 +140,7 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
                 ))?;
                 print_table(members)?;
             }
+            redundancy.iter().try_for_each(print_redundancy)?;
             steps.iter().try_for_each(|step| print_line(&format!("\n{step}")))?;
         }
     }
@@ -150,6 +154,30 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
         );
     }
     check_failures(failures + leaderless + under_replicated + usize::from(quorum.is_err()))
+}
+
+fn redundancy_json(report: &Redundancy) -> Value {
+    let rack = |loss: &RackLoss| {
+        json!({
+            "rack": loss.rack, "loss_is_survived": loss.is_survived(), "keeps_majority": loss.keeps_majority,
+            "offline_partitions": loss.offline, "under_min_isr_partitions": loss.under_min_isr,
+        })
+    };
+    json!({
+        "survives_rack_loss": (!report.racks.is_empty()).then(|| report.racks.iter().all(RackLoss::is_survived)),
+        "racks": Value::from_iter(report.racks.iter().map(rack)),
+        "withheld_moves": Value::from_iter(report.withheld.by_reason().map(|(reason, count, _)| (reason, count))),
+        "partitions_awaiting_replicas": report.partitions_awaiting_replicas,
+    })
+}
+
+fn print_redundancy(report: &Redundancy) -> Result<(), CliError> {
+    if !report.racks.is_empty() {
+        let verdict = if report.racks.iter().all(RackLoss::is_survived) { "yes" } else { "no" };
+        print_line(&format!("\nracks {}  survives the loss of any one rack: {verdict}", report.racks.len()))?;
+        report.racks.iter().filter_map(rack_problem).try_for_each(|problem| print_line(&problem))?;
+    }
+    missing_replicas(report).iter().try_for_each(|sentence| print_line(&format!("\n{sentence}")))
 }
 
 /// Explains a failed DescribeQuorum request.

@@ -1,11 +1,14 @@
-//! Decides whether a restarted broker has caught up, and whether a broker can stop without making a partition or the
-//! metadata quorum unavailable (decision 0055).
+//! Decides whether a restarted broker has caught up, and whether a broker or a rack can stop without making a partition
+//! or the metadata quorum unavailable (decisions 0055 and 0068).
+
+mod redundancy;
 
 use std::fmt;
 
 use chronik_protocol::min_isr::MinIsr;
 use chronik_protocol::types::{BrokerId, PartitionId};
 
+pub use self::redundancy::{RackLoss, Redundancy, WithheldMoves};
 use crate::image::{Image, MIN_INSYNC_REPLICAS, Partition, Topic};
 
 /// What happens to a partition if one of its in-sync replicas stops.
@@ -21,9 +24,19 @@ impl StopEffect {
     /// Returns the effect of stopping one of `isr_size` in-sync replicas, or `None` if the partition stays available.
     /// As for writes, `min_insync_replicas` is capped at the replication factor.
     pub fn of(isr_size: usize, replication_factor: usize, min_insync_replicas: usize) -> Option<Self> {
-        match isr_size.saturating_sub(1) {
+        Self::of_remaining(isr_size.saturating_sub(1), min_insync_replicas.min(replication_factor))
+    }
+
+    /// Returns the state of a partition without `nodes`, or `None` if it is available.
+    fn without(nodes: &[BrokerId], partition: &Partition, min_isr: MinIsr) -> Option<Self> {
+        let remaining = partition.isr().iter().filter(|id| !nodes.contains(id)).count();
+        Self::of_remaining(remaining, min_isr.of(partition.replication_factor()))
+    }
+
+    fn of_remaining(isr_size: usize, min_isr: usize) -> Option<Self> {
+        match isr_size {
             0 => Some(StopEffect::Offline),
-            remaining if remaining < min_insync_replicas.min(replication_factor) => Some(StopEffect::UnderMinIsr),
+            remaining if remaining < min_isr => Some(StopEffect::UnderMinIsr),
             _ => None,
         }
     }
@@ -53,6 +66,17 @@ impl Image {
     pub fn min_insync_replicas_or(&self, topic: &str, default: Option<usize>) -> MinIsr {
         let configured = self.topic_configs(topic).get(MIN_INSYNC_REPLICAS);
         MinIsr(configured.and_then(|value| value.trim().parse().ok()).or(default))
+    }
+
+    /// Returns a topic's `min.insync.replicas` according to the metadata alone.
+    pub(crate) fn min_insync_replicas(&self, topic: &Topic) -> MinIsr {
+        let default = self.broker_configs(None).get(MIN_INSYNC_REPLICAS).and_then(|value| value.trim().parse().ok());
+        self.min_insync_replicas_or(topic.name(), default)
+    }
+
+    /// Returns whether a partition accepts writes with `acks=all` after `nodes` have left its ISR.
+    pub(crate) fn is_writable_without(&self, topic: &Topic, partition: &Partition, nodes: &[BrokerId]) -> bool {
+        StopEffect::without(nodes, partition, self.min_insync_replicas(topic)).is_none()
     }
 
     /// Returns the partitions whose replica on `node` is not in the ISR, except those to which a reassignment is adding

@@ -180,7 +180,7 @@ impl Request {
             AllocateProducerIds(_) | AlterQuotas(_) | AlterScramCredentials(_) | CreateAcls(_) | DeleteAcls(_) => {
                 Feature::Base
             }
-            CreateDelegationToken(_) | ChangeDelegationToken(_) => Feature::Base,
+            CreateDelegationToken(_) | ChangeDelegationToken(_) | ReportDiskSpace(_) => Feature::Base,
         }
     }
 }

@@ -6,30 +6,31 @@ use std::collections::BTreeMap;
 use chronik_protocol::types::BrokerId;
 
 use crate::error::PlacementError;
-use crate::image::{BrokerLoad, Image, Partition};
+use crate::image::{Broker, BrokerLoad, Image, Partition};
 
-/// The properties of a broker that affect replica placement.
-#[derive(Clone, Debug)]
-pub struct BrokerCandidate {
-    /// The broker ID.
-    pub id: BrokerId,
-    /// The rack, if configured.
-    pub rack: Option<String>,
-    /// The number of replicas and leaders that the broker already has.
-    pub load: BrokerLoad,
-    /// Whether the broker may receive new replicas.
-    pub is_available: bool,
-    /// Whether the broker is fenced. A fenced broker receives a replica only if too few unfenced brokers exist, and is
-    /// never chosen as the leader.
-    pub is_fenced: bool,
+/// The brokers of a new partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Placement {
+    /// The replicas, preferred leader first.
+    pub replicas: Vec<BrokerId>,
+    /// See [`Partition::intended_replicas`].
+    pub intended_replicas: u16,
+}
+
+impl Placement {
+    /// Creates a placement that an operator has chosen, which the controller does not try to improve.
+    pub(crate) fn manual(replicas: Vec<BrokerId>) -> Self {
+        Placement { replicas, intended_replicas: 0 }
+    }
 }
 
 /// A replica placer that assigns one partition at a time and tracks the resulting load of each broker.
-pub struct ReplicaPlacer {
-    /// The brokers, sorted by ID.
-    brokers: Vec<BrokerCandidate>,
-    /// The load of the topic whose new partitions are placed, or `None` if the placer changes existing partitions.
-    topic: Option<TopicLoad>,
+struct ReplicaPlacer<'a> {
+    /// The brokers with their loads, sorted by ID.
+    brokers: Vec<(&'a Broker, BrokerLoad)>,
+    topic: TopicLoad,
+    replication_factor: usize,
+    avoided: &'a [BrokerId],
 }
 
 /// The partitions of the topic that is being created or extended, counted by broker.
@@ -67,7 +68,8 @@ pub fn default_replication_factor(image: &Image) -> usize {
 }
 
 /// Chooses `replication_factor` (at least 1) replicas for each of `count` new partitions, preferred leader first.
-/// `existing` are the partitions that the topic already has. Brokers with `broker.drain=true` are not eligible.
+/// `existing` are the partitions that the topic already has. Brokers with `broker.drain=true` are not eligible, and the
+/// `avoided` ones, which are stopping or have bad disks, are used only if too few others are unfenced.
 ///
 /// # Errors
 ///
@@ -78,94 +80,81 @@ pub fn place(
     existing: &[Partition],
     count: usize,
     replication_factor: usize,
-) -> Result<Vec<Vec<BrokerId>>, PlacementError> {
+    avoided: &[BrokerId],
+) -> Result<Vec<Placement>, PlacementError> {
     // Fenced brokers are included so that topics can be created during a restart. Their replicas catch up afterwards.
-    let mut placer = ReplicaPlacer::from_image(image, true);
-    let topic = placer.topic.insert(TopicLoad::default());
-    existing.iter().for_each(|partition| topic.add(partition.replicas()));
-    (0..count).map(|_| placer.place(&[], replication_factor)).collect()
+    let eligible = || image.brokers().filter(|broker| !broker.is_drained);
+    let available = if eligible().all(|broker| broker.fenced) { 0 } else { eligible().count() };
+    if available < replication_factor {
+        return Err(PlacementError::TooFewBrokers { requested: replication_factor, available });
+    }
+    let mut placer = ReplicaPlacer {
+        brokers: image.brokers().map(|broker| (broker, image.load(broker.id))).collect(),
+        topic: TopicLoad::default(),
+        replication_factor,
+        avoided,
+    };
+    existing.iter().for_each(|partition| placer.topic.add(partition.replicas()));
+    let inherited = existing.first().map_or(0, |first| first.intended_replicas);
+    Ok((0..count).map(|_| placer.place(inherited)).collect())
 }
 
-impl ReplicaPlacer {
-    /// Creates a placer for the given brokers.
-    pub fn new(brokers: impl Iterator<Item = BrokerCandidate>) -> Self {
-        let mut brokers: Vec<_> = brokers.collect();
-        brokers.sort_by_key(|broker| broker.id);
-        ReplicaPlacer { brokers, topic: None }
+impl Image {
+    /// Returns the number of other nodes in `among` that are in the rack of the node `id`. A node without a rack counts
+    /// as a rack of its own.
+    pub(crate) fn rack_peers(&self, id: BrokerId, among: impl Iterator<Item = BrokerId>) -> usize {
+        let rack_of = |id| self.node(id)?.rack.as_deref();
+        rack_of(id).map_or(0, |rack| among.filter(|other| *other != id && rack_of(*other) == Some(rack)).count())
     }
+}
 
-    /// Creates a placer for the brokers in `image` with their current load. Brokers with `broker.drain=true` receive no
-    /// replicas, and fenced brokers receive them only if `include_fenced` is true.
-    pub fn from_image(image: &Image, include_fenced: bool) -> Self {
-        ReplicaPlacer::new(image.brokers().map(|broker| BrokerCandidate {
-            id: broker.id,
-            rack: broker.rack.clone(),
-            load: image.load(broker.id),
-            is_available: !broker.is_drained && (include_fenced || !broker.fenced),
-            is_fenced: broker.fenced,
-        }))
-    }
-
-    /// Returns the replicas for one partition: the brokers in `kept`, followed by as many new brokers as needed to
-    /// reach `replication_factor`.
-    ///
-    /// Unfenced brokers are preferred, then unused racks, and then the brokers with the fewest replicas. Ties go to the
-    /// next broker ID after the leader, wrapping around.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`PlacementError::TooFewBrokers`] if too few brokers are available, or if `kept` is empty and all
-    /// available brokers are fenced.
-    pub fn place(&mut self, kept: &[BrokerId], replication_factor: usize) -> Result<Vec<BrokerId>, PlacementError> {
-        let brokers = &self.brokers;
-        let index_of = |id: &BrokerId| brokers.iter().position(|broker| broker.id == *id);
-        let mut chosen: Vec<_> = kept.iter().filter_map(index_of).collect();
-        let free = |chosen: &[usize]| {
-            let is_free = |index: &usize| brokers[*index].is_available && !chosen.contains(index);
-            (0..brokers.len()).filter(is_free).collect::<Vec<_>>()
-        };
-        let unassigned = free(&chosen);
-        let has_leader = !chosen.is_empty() || unassigned.iter().any(|index| !brokers[*index].is_fenced);
-        let available = if has_leader { chosen.len() + unassigned.len() } else { 0 };
-        if available < replication_factor {
-            return Err(PlacementError::TooFewBrokers { requested: replication_factor, available });
-        }
-        while chosen.len() < replication_factor {
-            let cost = |index: &usize| {
-                let BrokerCandidate { rack, load, is_fenced, .. } = &brokers[*index];
-                let rack_used = rack.is_some() && chosen.iter().any(|c| brokers[*c].rack == *rack);
-                let distance = (index + brokers.len() - chosen.first().unwrap_or(&0)) % brokers.len();
-                let spread = match &self.topic {
-                    Some(topic) => self.new_replica_cost(topic, &chosen, *index, distance as u64),
-                    None => [load.replicas, distance as u64, 0, 0],
-                };
-                (*is_fenced, rack_used, spread)
+impl ReplicaPlacer<'_> {
+    /// Places one partition on healthy brokers if possible. If that leaves out a rack, the placement asks the
+    /// controller to correct it later.
+    fn place(&mut self, mut intended_replicas: u16) -> Placement {
+        let mut chosen: Vec<usize> = Vec::new();
+        for _ in 0..self.replication_factor {
+            let spare = || (0..self.brokers.len()).filter(|index| !chosen.contains(index));
+            let rack_peers = |index: usize| {
+                let rack = &self.brokers[index].0.rack;
+                chosen.iter().filter(|other| rack.is_some() && self.brokers[**other].0.rack == *rack).count()
             };
-            chosen.extend(free(&chosen).into_iter().min_by_key(cost));
+            let cost = |index: &usize| {
+                let Broker { id, is_drained, fenced, .. } = *self.brokers[*index].0;
+                let distance = (index + self.brokers.len() - chosen.first().unwrap_or(&0)) % self.brokers.len();
+                let spread = self.new_replica_cost(&chosen, *index, distance as u64);
+                // If every broker gets a replica anyway, avoiding one would only unbalance the preferred leaders.
+                let is_avoided = self.avoided.contains(&id) && self.brokers.len() > self.replication_factor;
+                (is_drained, fenced, is_avoided, rack_peers(*index), spread)
+            };
+            let Some(best) = spare().min_by_key(cost) else { break };
+            if spare().map(rack_peers).min() < Some(rack_peers(best)) {
+                intended_replicas = intended_replicas.max(self.replication_factor as u16);
+            }
+            chosen.push(best);
         }
-        for index in &chosen {
-            let BrokerCandidate { id, load, .. } = &mut self.brokers[*index];
-            load.replicas += u64::from(!kept.contains(id));
+        for (position, index) in chosen.iter().enumerate() {
+            let load = &mut self.brokers[*index].1;
+            load.replicas += 1;
+            load.preferred_leaders += u64::from(position == 0);
         }
-        let replicas: Vec<_> = chosen.iter().map(|index| self.brokers[*index].id).collect();
-        if let (Some(topic), Some(first)) = (&mut self.topic, chosen.first()) {
-            self.brokers[*first].load.preferred_leaders += 1;
-            topic.add(&replicas);
-        }
-        Ok(replicas)
+        let replicas: Vec<_> = chosen.iter().map(|index| self.brokers[*index].0.id).collect();
+        self.topic.add(&replicas);
+        Placement { replicas, intended_replicas }
     }
 
     /// Returns the cost, most significant part first, of adding the broker at `index` to the `chosen` replicas of a new
     /// partition. `distance` is the number of brokers from the leader to it, wrapping around.
-    fn new_replica_cost(&self, topic: &TopicLoad, chosen: &[usize], index: usize, distance: u64) -> [u64; 4] {
-        let BrokerCandidate { id, load, .. } = &self.brokers[index];
+    fn new_replica_cost(&self, chosen: &[usize], index: usize, distance: u64) -> [u64; 4] {
+        let topic = &self.topic;
+        let (Broker { id, .. }, load) = &self.brokers[index];
         let (leaders, followers) = (count(&topic.leaders, *id), count(&topic.followers, *id));
-        let Some(leader) = chosen.first().map(|leader| &self.brokers[*leader]) else {
+        let Some((leader, leader_load)) = chosen.first().map(|leader| &self.brokers[*leader]) else {
             return [leaders, load.preferred_leaders, followers, load.replicas];
         };
         let successions = if chosen.len() == 1 { count(&topic.successors, (leader.id, *id)) } else { 0 };
         // The last tie-breaker rotates with each partition of the leader, which spreads the failover of small topics.
-        let rotated = (distance - 1 + leader.load.preferred_leaders) % (self.brokers.len() as u64 - 1);
+        let rotated = (distance - 1 + leader_load.preferred_leaders) % (self.brokers.len() as u64 - 1);
         [successions, followers, load.replicas.saturating_sub(load.preferred_leaders), rotated]
     }
 }

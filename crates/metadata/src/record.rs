@@ -119,6 +119,10 @@ mod opaque_bytes {
     }
 }
 
+fn is_zero(count: &u32) -> bool {
+    *count == 0
+}
+
 fn serialize_f64_bits<S: Serializer>(bits: &Option<u64>, serializer: S) -> Result<S::Ok, S::Error> {
     bits.map(f64::from_bits).serialize(serializer)
 }
@@ -345,6 +349,14 @@ pub struct PartitionRecord {
     /// The replicas that a reassignment removes when it completes.
     #[prost(int32, repeated, tag = "11")]
     pub removing: Vec<i32>,
+    /// See [`Partition::is_automatic_move`](crate::Partition::is_automatic_move).
+    #[prost(bool, tag = "12")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_automatic_move: bool,
+    /// See [`Partition::intended_replicas`](crate::Partition::intended_replicas).
+    #[prost(uint32, tag = "13")]
+    #[serde(skip_serializing_if = "is_zero")]
+    pub intended_replicas: u32,
 }
 
 /// A record that changes some fields of a partition. Absent fields keep their values.
@@ -383,6 +395,14 @@ pub struct PartitionChange {
     /// The new list of replicas that a reassignment is removing.
     #[prost(message, optional, tag = "11")]
     pub removing: Option<BrokerList>,
+    /// Whether the controller has started the reassignment by itself.
+    #[prost(bool, optional, tag = "12")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_automatic_move: Option<bool>,
+    /// The new [`Partition::intended_replicas`](crate::Partition::intended_replicas).
+    #[prost(uint32, optional, tag = "13")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub intended_replicas: Option<u32>,
 }
 
 /// A record that deletes a topic with its partitions, configs and offsets, and removes it from all transactions.

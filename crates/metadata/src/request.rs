@@ -4,6 +4,7 @@
 //! result, and the successful ones share the entry.
 
 mod compaction;
+mod disk_space;
 mod groups;
 mod heartbeats;
 mod log_reports;
@@ -17,6 +18,7 @@ use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicI
 use serde::{Deserialize, Serialize};
 
 pub use self::compaction::{CompactedReplica, ReportCompaction};
+pub use self::disk_space::{ReplicaSize, ReportDiskSpace};
 pub use self::groups::{
     CommitOffsets, DeleteOffsets, NewOffset, RemoveGroups, StoreConsumerGroup, StoreGroup, WriteLimits,
 };
@@ -114,6 +116,8 @@ pub enum Request {
     RaiseLeaderEpochs(RaiseLeaderEpochs),
     /// Reports compaction progress, which may advance removal bounds.
     ReportCompaction(ReportCompaction),
+    /// Reports the disk usage of a broker.
+    ReportDiskSpace(ReportDiskSpace),
     /// Stores a generation of a classic group.
     StoreGroup(StoreGroup),
     /// Stores changes to a consumer group (KIP-848).
@@ -270,6 +274,8 @@ pub enum Response {
     RaiseLeaderEpochs(Result<u32, LimitError>),
     /// The result of recording the compaction progress.
     ReportCompaction(Result<(), LimitError>),
+    /// The acknowledgment of the report.
+    ReportDiskSpace(()),
     /// The result of storing the classic group.
     StoreGroup(Result<(), GroupError>),
     /// The result of storing the consumer group.
@@ -415,7 +421,7 @@ pub struct CreateTopics {
 pub struct TopicDefaults {
     /// The default number of partitions.
     pub num_partitions: i32,
-    /// The default replication factor.
+    /// The default replication factor, or -1 if it depends on the number of brokers.
     pub replication_factor: i16,
 }
 

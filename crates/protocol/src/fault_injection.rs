@@ -69,6 +69,10 @@ faults! {
     CommittedOffsetUnconfirmed,
     /// The disk space that is reserved for metadata is never released, so nothing can be deleted on a full disk.
     NoMetadataReserve,
+    /// The voters are chosen without regard to racks, so one rack can have a majority of them.
+    VotersIgnoreRacks,
+    /// The controller replaces the replicas of a lost broker even if they fill the other brokers' disks.
+    ReplacementIgnoresDiskSpace,
     /// Each node uses its own wall clock, even if the other nodes disagree with it.
     LocalClockTrusted,
     /// The controller raises the feature level although an offline node may run an earlier version.

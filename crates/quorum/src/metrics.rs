@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use chronik_consensus::{MemberId, WriteBatch};
 use chronik_env::sync_timer::SyncTimer;
+use chronik_metadata::availability::WithheldMoves;
 use chronik_protocol::types::{BrokerId, LeaderEpoch};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
@@ -31,6 +32,8 @@ pub struct QuorumMetrics {
     /// The number of replicas that this node, as the controller, reassigned because their broker was offline for too
     /// long.
     pub replaced_replicas: AtomicU64,
+    /// The automatic reassignments that this node is withholding. It is outdated unless the node is the controller.
+    pub withheld_moves: Mutex<WithheldMoves>,
     /// The number of unclean leader elections that this node performed as the controller.
     pub unclean_elections: AtomicU64,
     /// The number of transactions that this node committed as the controller.

@@ -9,6 +9,7 @@ pub mod disk_space;
 pub mod fenced;
 pub mod groups;
 pub mod record_times;
+pub mod redundancy;
 pub mod repair_steps;
 pub mod replicas;
 

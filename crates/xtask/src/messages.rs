@@ -36,6 +36,8 @@ const OTHER_MESSAGES: &[(&str, &[&str])] = &[
 /// Kafka's tags.
 const PRIVATE_FIELDS: &[(&str, &str, &str)] = &[
     ("FetchResponse", "PartitionData", "clean_offset, with_clean_offset: i64 = -1, tag 0x4348"),
+    ("DescribeQuorumRequest", "DescribeQuorumRequest", "include_redundancy, with_include_redundancy: bool, tag 0x4348"),
+    ("DescribeQuorumResponse", "DescribeQuorumResponse", "redundancy, with_redundancy: Bytes, tag 0x4348"),
     ("DescribeQuorumResponse", "ReplicaState", "replica_image, with_replica_image: RawBytes, tag 0x4348"),
     ("ProduceRequest", "PartitionProduceData", "restored_batches, with_restored_batches: Bytes, tag 0x4348"),
     (

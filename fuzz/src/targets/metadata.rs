@@ -145,6 +145,8 @@ pub(super) fn records() -> Vec<Record> {
         elr: vec![],
         adding: vec![2],
         removing: vec![],
+        is_automatic_move: true,
+        intended_replicas: 3,
     };
     let change = PartitionChange {
         topic_id,
@@ -158,6 +160,8 @@ pub(super) fn records() -> Vec<Record> {
         elr: None,
         adding: Some(BrokerList { ids: vec![] }),
         removing: None,
+        is_automatic_move: Some(false),
+        intended_replicas: None,
     };
     let config =
         Config { resource_type: 2, resource_name: "t".into(), key: "retention.ms".into(), value: Some("5".into()) };

@@ -341,12 +341,14 @@ def test_topic_can_be_deleted_while_all_disks_are_completely_full(start_cluster)
 
 
 def test_node_with_a_full_disk_is_not_treated_as_lost(start_cluster):
-    cluster = start_cluster(3, SETTINGS, disk=(Disk, 256))
+    # Without a reserve, the node cannot store metadata, so it is fenced although it has the only replica.
+    cluster = start_cluster(3, SETTINGS | {"log.dirs.reserved.bytes": 0}, disk=(Disk, 256))
     client, controller = RawClient(cluster), cluster.controller()
     node = cluster.others(controller)[0]
     orders = TopicHistory(client, "orders", [node])
     orders.write_unique(client, 10)
     node.disk.fill()
+    controller.cli("topic", "create", "large-entry", "--partitions", 200, "--replication-factor", 1)
     wait_until_fenced(cluster, node)
 
     def failing_output(*arguments: object) -> str:

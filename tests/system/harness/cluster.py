@@ -121,7 +121,7 @@ class Node(Process, Endpoint):
         if len(self.cluster.nodes) == 1 and not self.secure and not self.cluster.bridge:
             return ["--listen", self.bootstrap]
         arguments: list[object] = ["--node-id", self.number]
-        arguments += ["--join", ",".join(node.peer_address for node in self.cluster)]
+        arguments += ["--join", ",".join(node.peer_address for node in self.cluster.seeds or self.cluster)]
         if self.secure:
             # Each certificate is for one host, and the two listeners may be on different hosts.
             client, peer = (self.secure.path / split_address(each)[0] for each in (self.bootstrap, self.peer_address))
@@ -262,6 +262,8 @@ class Cluster(Endpoint):
     """
 
     nodes: Sequence[Node]
+    seeds: Sequence[Node] = ()
+    """The nodes that `--join` names, if not all of them."""
 
     def __init__(
         self,

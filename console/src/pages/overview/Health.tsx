@@ -53,6 +53,7 @@ export function Health({ cluster }: { cluster: Cluster }) {
           <p class="muted">{advice}</p>
         </div>
       ))}
+      <Redundancy redundancy={cluster.redundancy} />
       {health.repair_steps.length > 0 && (
         <details class="problem">
           <summary>How to restore the replicas</summary>
@@ -60,5 +61,29 @@ export function Health({ cluster }: { cluster: Cluster }) {
         </details>
       )}
     </section>
+  );
+}
+
+/** Says whether the loss of a rack is survived, and why replicas are missing. */
+function Redundancy({ redundancy }: Pick<Cluster, "redundancy">) {
+  if (!redundancy) return null;
+  const { survives_rack_loss: survives, rack_problems, missing_replicas } = redundancy;
+  return (
+    <>
+      {survives != null && (
+        <div class={`problem tone-${survives ? "good" : "warning"}`}>
+          <strong class="dot">
+            {survives ? "The cluster survives the loss of any one rack" : "The loss of one rack can cause an outage"}
+          </strong>
+          {!survives && <p class="muted">{rack_problems.join(" ")}</p>}
+        </div>
+      )}
+      {missing_replicas.length > 0 && (
+        <div class="problem tone-warning">
+          <strong class="dot">Some partitions have less redundancy than intended</strong>
+          <p class="muted">{missing_replicas.join(" ")}</p>
+        </div>
+      )}
+    </>
   );
 }

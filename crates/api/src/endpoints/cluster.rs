@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::Query;
@@ -13,7 +14,9 @@ use chronik_metadata::record::QuorumMember;
 use chronik_protocol::types::BrokerId;
 use chronik_security::acl::ResourceType;
 use chronik_views::assignment::bytes_to_copy;
+use chronik_views::redundancy::{self, missing_replicas, rack_problem};
 use serde::Serialize;
+use tokio::time::timeout;
 use utoipa::ToSchema;
 
 use super::health::{self, Health, PartitionCounts};
@@ -21,6 +24,9 @@ use crate::context::{Context, View};
 use crate::error::Result;
 use crate::json::{Int64, Page, list_params};
 use crate::reports::Reports;
+
+/// The time after which the cluster is described without its redundancy, which needs the active controller.
+const REDUNDANCY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state of the cluster. The counts include only what the caller may describe.
 #[derive(Serialize, ToSchema)]
@@ -33,8 +39,22 @@ pub(crate) struct Cluster {
     topics: usize,
     groups: usize,
     partitions: PartitionCounts,
+    /// Null if no controller responds or the caller may not describe the cluster. It covers all topics.
+    redundancy: Option<Redundancy>,
     /// The current traffic, or null if a broker has not reported its share.
     rates: Option<Throughput>,
+}
+
+/// The failures that the cluster would survive now.
+#[derive(Serialize, ToSchema)]
+struct Redundancy {
+    /// Whether the cluster keeps a controller and all partitions accept writes without any one rack, or null if no node
+    /// has a rack.
+    survives_rack_loss: Option<bool>,
+    /// A sentence for each rack whose loss the cluster would not survive.
+    rack_problems: Vec<String>,
+    /// A sentence for each reason why the controller has not created replicas that the cluster should have.
+    missing_replicas: Vec<String>,
 }
 
 /// The active controller.
@@ -142,7 +162,8 @@ impl From<Rates> for Throughput {
 #[utoipa::path(get, path = "/cluster", tag = "cluster", responses((status = OK, description = "The cluster.", body = Cluster)))]
 pub(crate) async fn get_cluster(context: Context) -> Json<Cluster> {
     let view = context.view("GET /api/v1/cluster");
-    let (nodes, statuses) = nodes(&context, &view).await;
+    let ((nodes, statuses), redundancy) =
+        tokio::join!(biased; nodes(&context, &view), describe_redundancy(&context, &view));
     let partitions = PartitionCounts::of(&context, &view);
     let health = health::assess(&context, &view, &nodes, &partitions).await;
     let (image, controller_id) = (&view.image, context.state.gateway.metadata().controller());
@@ -162,7 +183,22 @@ pub(crate) async fn get_cluster(context: Context) -> Json<Cluster> {
         topics: view.topics().count(),
         groups: image.groups().filter(|(id, _)| view.can_describe(ResourceType::Group, id)).count(),
         partitions,
+        redundancy,
         rates: rates.filter(|_| statuses.is_some()).map(Throughput::from),
+    })
+}
+
+async fn describe_redundancy(context: &Context, view: &View) -> Option<Redundancy> {
+    if !view.can_describe_cluster() || context.state.gateway.metadata().controller().is_none() {
+        return None;
+    }
+    let query = async { redundancy::query(&mut *context.client().await).await };
+    let report = timeout(REDUNDANCY_TIMEOUT, query).await.ok()??;
+    let rack_problems: Vec<_> = report.racks.iter().filter_map(rack_problem).collect();
+    Some(Redundancy {
+        survives_rack_loss: (!report.racks.is_empty()).then_some(rack_problems.is_empty()),
+        rack_problems,
+        missing_replicas: missing_replicas(&report),
     })
 }
 

@@ -11,6 +11,7 @@ use super::snapshot::Snapshot;
 pub(super) fn write_totals(text: &mut Exposition, scrape: &Scrape<'_>) {
     let image = &scrape.image;
     write_brokers(text, scrape);
+    write_redundancy(text, scrape);
     for name in ["chronik_topics", "kafka_controller_kafkacontroller_globaltopiccount"] {
         text.gauge(name, "Number of topics in the cluster", image.topic_count());
     }
@@ -36,6 +37,25 @@ pub(super) fn write_totals(text: &mut Exposition, scrape: &Scrape<'_>) {
         "Age of the oldest open transaction in the cluster, or 0 if none is open",
         image.oldest_transaction_start_ms().map_or(0, |start_ms| (now_ms - start_ms).max(0) / 1_000),
     );
+}
+
+fn write_redundancy(text: &mut Exposition, scrape: &Scrape<'_>) {
+    text.gauge(
+        "chronik_critical_racks",
+        "Number of racks without which the metadata quorum would have no majority or a partition would reject writes",
+        scrape.image.rack_losses().iter().filter(|loss| !loss.is_survived()).count(),
+    );
+    text.gauge(
+        "chronik_partitions_awaiting_replicas",
+        "Number of partitions that have fewer than the default of 3 replicas until more brokers are available",
+        scrape.image.partitions_awaiting_replicas(),
+    );
+    let help = "Number of replicas that the controller would move or add automatically but does not, by reason";
+    text.family("chronik_withheld_replica_moves", MetricType::Gauge, help);
+    let withheld = *scrape.broker.controller.log().metrics().withheld_moves.lock();
+    for (reason, count, _) in withheld.by_reason() {
+        text.sample(&[("reason", &reason)], count);
+    }
 }
 
 fn write_brokers(text: &mut Exposition, scrape: &Scrape<'_>) {

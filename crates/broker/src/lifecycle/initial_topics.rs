@@ -29,7 +29,7 @@ pub(crate) async fn create_initial_topics(
         let missing: Vec<NewTopic> =
             topics.iter().filter(|topic| image.topic(&topic.name).is_none()).map(new_topic).collect();
         let Some(first) = missing.first().map(|topic| topic.name.clone()) else { return Ok(()) };
-        let defaults = settings.topic_defaults(&image);
+        let defaults = settings.topic_defaults();
         let request = CreateTopics { topics: missing, validate_only: false, defaults };
         let results = match controller.create_topics(request).await {
             Ok(results) => results,

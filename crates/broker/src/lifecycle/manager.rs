@@ -15,6 +15,7 @@ use chronik_metadata::request::{BrokerHeartbeat, HeartbeatResponse};
 use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::types::BrokerId;
 use chronik_quorum::ControllerHandle;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info, warn};
 
@@ -39,6 +40,9 @@ const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_CONTROLLER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval at which the broker looks at whether its heartbeats are being answered.
 const CONTACT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Range of the interval between the reports of the disk space while the controller asks for them.
+const MIN_DISK_REPORT_INTERVAL: Duration = Duration::from_millis(800);
+const MAX_DISK_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// Backoff after the addresses of the quorum members could not be stored.
 const STORE_RETRY_BACKOFF: Duration = Duration::from_secs(10);
 
@@ -56,6 +60,8 @@ pub(crate) struct BrokerLifecycle {
     pub(crate) heartbeat_interval: Duration,
     pub(crate) dir: Arc<DataDir>,
     pub(crate) state: SharedState,
+    /// Whether the last heartbeat response has asked for reports of the disk space.
+    pub(crate) wants_disk_report: watch::Sender<bool>,
 }
 
 impl BrokerLifecycle {
@@ -94,7 +100,7 @@ impl BrokerLifecycle {
                 let (heartbeats, reports) = (lifecycle.send_heartbeats(), lifecycle.report_logs());
                 tokio::join!(biased; heartbeats, lifecycle.watch_for_isolation(), reports, lifecycle.store_members());
             };
-            tokio::join!(biased; lifecycle.watch_for_removal(), run);
+            tokio::join!(biased; lifecycle.watch_for_removal(), run, lifecycle.report_disk_space());
         };
         stop.spawn(&*self.env.tasks, Box::pin(work));
     }
@@ -133,6 +139,27 @@ impl BrokerLifecycle {
                 Ok(()) = probes.changed() => {}
                 () = sleep(delay.saturating_sub(HEARTBEAT_RETRY_INTERVAL)) => {}
             }
+        }
+    }
+
+    /// Reports the disk space whenever the controller asks for it.
+    async fn report_disk_space(&self) {
+        let mut is_wanted = self.wants_disk_report.subscribe();
+        for round in 0.. {
+            // The wait cannot fail, because `self` keeps the channel open.
+            let _ = is_wanted.wait_for(|is_wanted| *is_wanted).await;
+            let partitions = self.partitions.clone();
+            let broker_epoch = self.broker_epoch;
+            let started_at = Instant::now();
+            let measure = move || partitions.disk_report(broker_epoch, round);
+            let report = blocking_on(&*self.env.tasks, Pool::LogIo, measure).await;
+            let measured_in = started_at.elapsed();
+            // The next round repeats a report that fails, and the periodic disk check logs I/O errors.
+            if let Some(Ok(report)) = report {
+                let _ = self.controller.report_disk_space(report).await;
+            }
+            // A broker with very many partitions spends only a small part of its time on measuring them.
+            sleep((20 * measured_in).clamp(MIN_DISK_REPORT_INTERVAL, MAX_DISK_REPORT_INTERVAL)).await;
         }
     }
 
@@ -237,6 +264,13 @@ impl BrokerLifecycle {
     /// Sends one heartbeat and any pending quorum membership update. Returns the delay until the next heartbeat.
     async fn run_heartbeat_round(&self) -> Duration {
         let response = self.send_heartbeat().await;
+        if let Some(Ok(response)) = &response {
+            self.wants_disk_report.send_replace(response.wants_disk_report);
+            if let Some(voter) = response.next_controller {
+                // The next heartbeat repeats a transfer that fails.
+                let _ = self.controller.log().transfer(voter).await;
+            }
+        }
         if let Some(update) = self.node.membership_update(&self.controller.image())
             && let Ok(Ok(Err(error))) = timeout(self.heartbeat_interval, self.controller.join_quorum(update)).await
         {

@@ -5,6 +5,7 @@
 
 mod apply_image;
 mod compaction;
+mod disk_report;
 mod eligibility;
 mod eviction;
 mod group_commit;

@@ -11,7 +11,6 @@ use chronik_config::{BrokerConfig, ConfigError, Settings, check_dynamic_path};
 use chronik_env::fs::Disk;
 use chronik_metadata::Image;
 use chronik_metadata::image::Configs;
-use chronik_metadata::placement::default_replication_factor;
 use chronik_metadata::request::{Limits, TopicDefaults};
 use chronik_protocol::types::BrokerId;
 use tracing::warn;
@@ -118,12 +117,10 @@ impl LiveSettings {
         BrokerId(self.static_config.load().node_id)
     }
 
-    /// Returns the partition count and replication factor that replace -1 in a topic creation request. The broker
-    /// resolves them because a controller that runs an older version could not.
-    pub(crate) fn topic_defaults(&self, image: &Image) -> TopicDefaults {
+    /// Returns the partition count and replication factor that replace -1 in a topic creation request.
+    pub(crate) fn topic_defaults(&self) -> TopicDefaults {
         let config = self.config();
-        let from_brokers = || default_replication_factor(image) as i16;
-        let replication_factor = config.default_replication_factor.unwrap_or_else(from_brokers);
+        let replication_factor = config.default_replication_factor.unwrap_or(-1);
         TopicDefaults { num_partitions: config.num_partitions, replication_factor }
     }
 

@@ -286,6 +286,7 @@ impl Node {
             node,
             broker_epoch,
             heartbeat_interval: Duration::from_millis(config.broker_heartbeat_interval_ms).min(MAX_HEARTBEAT_INTERVAL),
+            wants_disk_report: Default::default(),
             dir: dir.clone(),
             state: state.clone(),
         });

@@ -26,11 +26,12 @@ pub(super) const KEYS: &[Key] = &[
     broker("broker.id.generation.enable", String, None, Any, Low, ReadOnly,
         "Removed from Kafka.").is(Removed),
     broker("broker.rack", String, None, Any, Medium, ReadOnly,
-        "The rack or availability zone of this broker. Used to spread replicas across racks and to let consumers \
-         fetch from a replica in their own rack.").is(Supported),
+        "The rack or availability zone of this broker. Used to spread replicas and voters across racks and to let \
+         consumers fetch from a replica in their own rack.").is(Supported),
     broker("broker.replacement.timeout.ms", Long, Some("900000"), AtLeast(-1), Medium, ClusterWide,
-        "How long a broker can be offline before the controller reassigns its replicas, provided that enough other \
-         brokers are available. If the broker comes back, unfinished reassignments are canceled, but finished ones \
+        "How long a broker can be offline before the controller reassigns its replicas and its vote, provided that \
+         other nodes have the disk space and keep them spread across racks. \
+         If the broker comes back, unfinished reassignments are canceled, but finished ones \
          are not reverted. Brokers marked with `chronik node drain` are exempt, because their downtime is planned. \
          -1 disables automatic reassignment.").is(Extension),
     broker("broker.session.timeout.ms", Int, Some("9000"), AtLeast(1), Medium, ReadOnly,

@@ -36,7 +36,8 @@ pub(super) const KEYS: &[Key] = &[
         "Log directories that receive no new partitions."),
     broker("default.replication.factor", Int, Some("3"), Between(1, 32767), Medium, ReadOnly,
         "Replication factor of topics that are created without one. If this is not set, a topic gets 3 replicas, or \
-         one per available broker if there are fewer than 3. Kafka's default is 1.").is(Supported),
+         one per available broker if there are fewer than 3. In a cluster, such a topic gets the missing replicas \
+         when more brokers are available. Kafka's default is 1.").is(Supported),
     broker("delete.topic.enable", Boolean, Some("true"), Any, High, ReadOnly,
         "Whether topics can be deleted.").is(Supported),
     broker("flush.mode", String, Some("sync"), OneOf(&["sync", "async"]), High, ClusterWide,

@@ -1,8 +1,13 @@
 //! The controller's periodic duties: preferred leader elections and the removal of expired delegation tokens.
 
+use std::collections::BTreeSet;
+
+use chronik_protocol::types::BrokerId;
+
 use super::unclean_recovery::UncleanRecovery;
 use super::{ControllerConfig, EntryBuilder};
 use crate::error::ElectLeaderError;
+use crate::image::Image;
 use crate::request::ElectLeaders;
 
 /// The shortest interval in milliseconds between two runs of a duty.
@@ -31,12 +36,13 @@ impl Duties {
         builder: &mut EntryBuilder<'_>,
         config: &ControllerConfig,
         recovery: &UncleanRecovery,
+        healthy: &BTreeSet<BrokerId>,
         now_ms: u64,
     ) {
         let has_replicas = builder.image.brokers().nth(1).is_some();
         let interval_ms = config.leader_balance_interval_ms.filter(|_| has_replicas);
         if is_due(&mut self.preferred_elections_ms, interval_ms, now_ms) {
-            let elected = builder.elect_leaders(&ElectLeaders { unclean: false, partitions: None }, recovery);
+            let elected = builder.elect_leaders(&harmless_elections(&builder.image, healthy), recovery);
             if elected.iter().any(|elected| elected.result == Err(ElectLeaderError::TooMany)) {
                 self.preferred_elections_ms = Some(now_ms);
             }
@@ -50,4 +56,21 @@ impl Duties {
     pub fn next_ms(&self) -> Option<u64> {
         [self.preferred_elections_ms, self.token_expiry_ms].into_iter().flatten().min()
     }
+}
+
+/// Returns the request for the preferred leader elections that interrupt nothing. The preferred leader must be healthy,
+/// and the partition must be writable, because a new leader otherwise cannot list the latest offset.
+fn harmless_elections(image: &Image, healthy: &BTreeSet<BrokerId>) -> ElectLeaders {
+    let mut partitions = BTreeSet::new();
+    for topic in image.topics() {
+        for (index, partition) in topic.indexed_partitions() {
+            let can_take_over = |first: &BrokerId| *first != partition.leader && healthy.contains(first);
+            if partition.replicas().first().is_some_and(can_take_over)
+                && image.is_writable_without(topic, partition, &[])
+            {
+                partitions.insert((topic.id, index));
+            }
+        }
+    }
+    ElectLeaders { unclean: false, partitions: Some(partitions) }
 }

@@ -125,7 +125,7 @@ impl EntryBuilder<'_> {
     ) -> Record {
         let assignment = assignment.maybe_complete();
         let replication_factor = assignment.replication_factor();
-        let ReplicaAssignment { replicas, isr, adding, removing } = assignment;
+        let ReplicaAssignment { replicas, isr, adding, removing, is_automatic_move, intended_replicas } = assignment;
         let elr: Vec<_> = if meets_min_isr(replication_factor, isr.len(), min_insync_replicas) {
             Vec::new()
         } else {
@@ -147,6 +147,8 @@ impl EntryBuilder<'_> {
             elr: changed(partition.elr(), elr),
             adding: changed(partition.adding(), adding),
             removing: changed(partition.removing(), removing),
+            is_automatic_move: (is_automatic_move != partition.is_automatic_move).then_some(is_automatic_move),
+            intended_replicas: (intended_replicas != partition.intended_replicas).then_some(intended_replicas.into()),
             leader: leader_changed.then_some(leader.0),
             leader_epoch: (leader_changed || replicas_changed).then(|| partition.leader_epoch.saturating_add(1).0),
             partition_epoch: Some(partition.partition_epoch + 1),
@@ -159,7 +161,7 @@ impl EntryBuilder<'_> {
     /// unreachable for their followers or marked with `broker.drain=true`.
     ///
     /// The batch size is limited so that other requests are not delayed. Call this again until it returns no records.
-    pub(super) fn reconcile_partitions(&self, to_fence: &[BrokerId]) -> Vec<Record> {
+    pub(super) fn reconcile_partitions(&self, to_fence: &[BrokerId], spared: &[BrokerId]) -> Vec<Record> {
         let stays_unfenced = |broker: &&Broker| !broker.fenced && !to_fence.contains(&broker.id);
         let unfenced = self.image.brokers().filter(stays_unfenced).map(|broker| broker.id).collect();
         let ids = self.image.brokers().map(|broker| broker.id);
@@ -172,6 +174,7 @@ impl EntryBuilder<'_> {
         for topic in self.image.topics() {
             for (index, partition) in topic.indexed_partitions() {
                 let isr = updated_isr(partition, &unfenced, compares_logs);
+                let isr = isr.or_else(|| self.image.isr_without(topic, partition, spared));
                 let isr = isr.or_else(|| may_move(partition).then(|| self.handover_isr(topic, partition))?);
                 let can_complete =
                     || partition.is_reassigning() && ReplicaAssignment::from_partition(partition).can_complete();
@@ -289,11 +292,13 @@ impl EntryBuilder<'_> {
     }
 
     /// Applies an ISR change requested by a partition leader (KIP-497). Rejects requests with a stale epoch, and ISRs
-    /// that include a broker in `to_fence`, which would have to be removed again before it could be fenced.
+    /// that include a broker in `to_fence`, which would have to be removed again before it could be fenced. A `spared`
+    /// broker, whose disk is bad, may join only an ISR that needs it.
     pub(super) fn alter_partition(
         &mut self,
         request: AlterPartition,
         to_fence: &[BrokerId],
+        spared: &[BrokerId],
     ) -> Result<(), AlterPartitionError> {
         let AlterPartition { broker_id, broker_epoch, topic_id, partition: index, isr, .. } = request;
         if self.image.broker(broker_id).map(|broker| broker.epoch) != Some(broker_epoch) {
@@ -322,7 +327,10 @@ impl EntryBuilder<'_> {
         // (KIP-903).
         let is_eligible = |(id, epoch): &&(BrokerId, i64)| {
             let is_current = |broker: &Broker| !broker.fenced && [-1, broker.epoch].contains(epoch);
-            !to_fence.contains(id) && self.image.broker(*id).is_some_and(is_current)
+            let is_unwanted = spared.contains(id)
+                && !partition.isr().contains(id)
+                && self.image.is_writable_without(topic, partition, spared);
+            !is_unwanted && !to_fence.contains(id) && self.image.broker(*id).is_some_and(is_current)
         };
         if let Some((id, _)) = isr.iter().find(|member| !is_eligible(member)) {
             return Err(AlterPartitionError::Ineligible(*id));

@@ -90,6 +90,8 @@ mod tests {
         let (leader, [isr, elr]) = (BrokerId(leader), [isr, elr].map(BrokerId::from_integers));
         let replica_lists = Interner::default().intern([&[1, 2, 3].map(BrokerId), &isr, &elr, &[], &[]]);
         Partition {
+            is_automatic_move: false,
+            intended_replicas: 0,
             replica_lists,
             log_start_offset: Offset(0),
             leader,

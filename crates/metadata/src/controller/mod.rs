@@ -2,11 +2,13 @@
 //! the response. Each submodule handles one kind of request or one timer-driven task.
 
 mod acls;
+mod bad_disks;
 mod brokers;
 mod cluster;
 mod compaction;
 mod configs;
 mod delegation_tokens;
+mod disk_space;
 mod duties;
 mod elections;
 mod features;
@@ -28,9 +30,11 @@ mod topics;
 mod transactions;
 mod unclean_recovery;
 mod upgrades;
+mod voters;
 
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
+use crate::availability::WithheldMoves;
 use crate::entry::RECORD_OVERHEAD;
 use crate::error::{DerivedTopicError, HeartbeatError, JoinQuorumError, LimitError, TransactionError};
 use crate::feature_level::{Feature, LATEST_LEVEL};
@@ -238,7 +242,8 @@ impl Controller {
         heartbeat: BrokerHeartbeat,
     ) -> Result<HeartbeatResponse, HeartbeatError> {
         let is_unreachable = self.reachability.is_unreachable(heartbeat.broker_id);
-        self.sessions.heartbeat(now_ms, committed, heartbeat, is_unreachable)
+        let response = self.sessions.heartbeat(now_ms, committed, heartbeat, is_unreachable)?;
+        Ok(HeartbeatResponse { wants_disk_report: self.wants_disk_reports(), ..response })
     }
 
     /// Sets the Raft leader's view of the nodes for the next tick. A node that is not listed counts as responsive.
@@ -256,6 +261,16 @@ impl Controller {
         self.sessions.last_heartbeat(broker_id)
     }
 
+    /// Returns whether an automatic reassignment depends on the brokers' disk space.
+    pub fn wants_disk_reports(&self) -> bool {
+        self.replacements.wants_reports()
+    }
+
+    /// Returns the automatic reassignments that are due but have not been started.
+    pub fn withheld_moves(&self) -> WithheldMoves {
+        self.replacements.withheld
+    }
+
     /// Runs timer-driven work, such as fencing brokers, and applies the resulting log entry to the controller's
     /// uncommitted metadata image. `now_ms` uses the same monotonic clock as [`Controller::heartbeat`].
     ///
@@ -268,6 +283,11 @@ impl Controller {
         self.needs_partition_scan |=
             !to_unfence.is_empty() || !to_fence.is_empty() || handing_over != self.handing_over;
         self.handing_over = handing_over;
+        self.needs_partition_scan |= std::mem::take(&mut self.sessions.spared.needs_partition_scan);
+        let healthy = self.sessions.healthy_nodes(&self.pending_image);
+        let lost = replacement_timeout_ms(&self.pending_image, &self.config)
+            .map(|timeout_ms| self.sessions.lost_nodes(now_ms, &self.pending_image, timeout_ms))
+            .unwrap_or_default();
         let timeout_ms = self.config.broker_session_timeout_ms;
         self.needs_partition_scan |= self.reachability.update(now_ms, timeout_ms, &self.pending_image, &self.sessions);
         self.unclean_recovery.update(now_ms, self.sessions.statuses(&self.pending_image));
@@ -281,10 +301,10 @@ impl Controller {
         );
         let mut records = builder.fencing_records(&to_unfence, false);
         if records.is_empty() {
-            records = builder.demotion_records();
+            records.extend(builder.image.voter_change(&lost, &healthy, |id| self.sessions.silence_ms(id, now_ms)));
         }
         if records.is_empty() && self.needs_partition_scan {
-            records = builder.reconcile_partitions(&to_fence);
+            records = builder.reconcile_partitions(&to_fence, &self.sessions.spared.ids);
             self.needs_partition_scan = !records.is_empty();
         }
         if records.is_empty() {
@@ -299,16 +319,10 @@ impl Controller {
             (records, elections) = self.unclean_recovery.elect(&builder, &self.config, self.activation.node_id);
         }
         if records.is_empty() {
-            let timeout_ms = replacement_timeout_ms(&builder.image, &self.config);
-            let lost = timeout_ms
-                .map(|timeout_ms| self.sessions.lost_brokers(now_ms, &builder.image, timeout_ms))
-                .unwrap_or_default();
-            if self.replacements.try_start_scan(now_ms, &lost, &builder.image) {
-                records = builder.replacement_records(now_ms, &lost, &mut self.replacements);
-            }
+            records = self.replacements.run(&builder, now_ms, &lost, &healthy);
         }
         match records.is_empty() {
-            true => self.duties.run(&mut builder, &self.config, &self.unclean_recovery, now_ms),
+            true => self.duties.run(&mut builder, &self.config, &self.unclean_recovery, &healthy, now_ms),
             false => builder.add_unchecked(records),
         }
         // An unclean election shrinks the ISR, which changes the condition for completing a reassignment.
@@ -409,6 +423,10 @@ impl Controller {
             Request::AllocateProducerIds(r) => Response::AllocateProducerIds(builder.allocate_producer_ids(r)),
             Request::RaiseLeaderEpochs(r) => Response::RaiseLeaderEpochs(builder.raise_leader_epochs(&r)),
             Request::ReportLogs(r) => Response::ReportLogs(builder.report_logs(r, &mut self.unclean_recovery)),
+            Request::ReportDiskSpace(r) => {
+                self.replacements.add_report(&builder.image, r);
+                Response::ReportDiskSpace(())
+            }
             Request::StoreGroup(r) => Response::StoreGroup(builder.store_group(r)),
             Request::ReportCompaction(r) => {
                 Response::ReportCompaction(builder.report_compaction(&r, &mut self.compaction_reports))
@@ -446,7 +464,9 @@ impl Controller {
             Request::AlterPartitionReassignments(r) => {
                 Response::AlterPartitionReassignments(builder.alter_partition_reassignments(r))
             }
-            Request::AlterPartition(r) => Response::AlterPartition(builder.alter_partition(r, &self.to_fence)),
+            Request::AlterPartition(r) => {
+                Response::AlterPartition(builder.alter_partition(r, &self.to_fence, &self.sessions.spared.ids))
+            }
         };
         let EntryBuilder { image, records, .. } = builder;
         match image_to_restore {
@@ -469,6 +489,8 @@ struct EntryBuilder<'a> {
     offset: Offset,
     epoch: LeaderEpoch,
     limits: &'a Limits,
+    /// See [`ControllerConfig::expected_nodes`].
+    expected_nodes: usize,
     /// The brokers that should not be elected leader because they are shutting down or low on disk space.
     handing_over: &'a [BrokerId],
     reachability: &'a Reachability,
@@ -494,6 +516,7 @@ impl<'a> EntryBuilder<'a> {
             offset,
             epoch,
             limits,
+            expected_nodes: config.expected_nodes,
             handing_over,
             reachability,
             now_ms,

@@ -10,7 +10,7 @@ use super::EntryBuilder;
 use super::elections::meets_min_isr;
 use crate::error::{AssignmentError, ChangeLogStartError, CreatePartitionsError, LimitError};
 use crate::feature_level::Feature;
-use crate::placement;
+use crate::placement::{self, Placement};
 use crate::record::{Id, PartitionChange, PartitionRecord, Record};
 use crate::request::{ChangeLogStart, CreatePartitions, CreatePartitionsResult, NewPartitions, RaiseLeaderEpochs};
 
@@ -48,8 +48,15 @@ impl EntryBuilder<'_> {
         }
         let added = request.count - current;
         self.check_partition_limits(request.count as usize, added as usize)?;
+        let min_isr = self.min_insync_replicas_of(&request.name);
         let replicas = match request.assignments {
-            None => placement::place(&self.image, topic.partitions(), added as usize, replication_factor)?,
+            None => placement::place(
+                &self.image,
+                topic.partitions(),
+                added as usize,
+                replication_factor,
+                self.handing_over,
+            )?,
             Some(assignments) if assignments.len() != added as usize => {
                 return Err(AssignmentError::PartitionCountMismatch {
                     assignments: assignments.len(),
@@ -61,10 +68,9 @@ impl EntryBuilder<'_> {
                 for (index, replicas) in (current..).map(PartitionId).zip(&assignments) {
                     self.check_assignment(index, replicas, replication_factor)?;
                 }
-                assignments
+                assignments.into_iter().map(Placement::manual).collect()
             }
         };
-        let min_isr = self.min_insync_replicas_of(&request.name);
         let records = (current..)
             .map(PartitionId)
             .zip(replicas)
@@ -80,7 +86,7 @@ impl EntryBuilder<'_> {
         &self,
         topic_id: Id,
         partition: PartitionId,
-        replicas: Vec<BrokerId>,
+        Placement { replicas, intended_replicas }: Placement,
         leader_epoch: LeaderEpoch,
         min_insync_replicas: MinIsr,
     ) -> Record {
@@ -99,6 +105,7 @@ impl EntryBuilder<'_> {
             leader_epoch: leader_epoch.0,
             partition_epoch: 0,
             log_start_offset: 0,
+            intended_replicas: intended_replicas.into(),
             ..PartitionRecord::default()
         })
     }

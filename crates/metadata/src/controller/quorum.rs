@@ -12,9 +12,6 @@ use crate::image::Image;
 use crate::record::{Endpoint, QuorumMember, Record};
 use crate::request::{Activate, DiskState, JoinQuorum, JoinedQuorum};
 
-/// The maximum number of voters. Five voters tolerate two failures, and more would slow down every commit.
-const MAX_VOTERS: usize = 5;
-
 impl Controller {
     /// Returns whether an entry can be committed only with the help of a voter whose disk is full.
     pub fn needs_full_disk(&self) -> bool {
@@ -26,10 +23,6 @@ impl Controller {
 }
 
 impl Image {
-    pub(crate) fn voters(&self) -> impl Iterator<Item = &QuorumMember> {
-        self.quorum().filter(|member| member.role == QuorumMember::VOTER)
-    }
-
     /// Returns whether the cluster has a metadata quorum and no member has this data directory ID. For a node that had
     /// joined the quorum, this means that it was removed.
     pub fn is_removed_from_quorum(&self, directory_id: uuid::Uuid) -> bool {
@@ -37,63 +30,8 @@ impl Image {
         members.peek().is_some() && !members.any(|member| member.directory_id.uuid() == directory_id)
     }
 
-    /// Returns whether an observer should be promoted to voter.
-    ///
-    /// Four voters tolerate no more failures than three, so a promotion to an even count happens only if a second
-    /// unfenced observer can be promoted next. Members that should not vote are not counted.
-    pub fn needs_voter(&self) -> bool {
-        self.needs_voter_among(|member| self.is_up(member.node_id()))
-    }
-
-    /// Returns whether an observer would need to be promoted to voter if all quorum members were unfenced.
-    pub fn needs_voter_when_all_up(&self) -> bool {
-        self.needs_voter_among(|_| true)
-    }
-
-    fn needs_voter_among(&self, is_candidate: impl Fn(&QuorumMember) -> bool) -> bool {
-        let eligible = || self.quorum().filter(|member| self.may_vote(member));
-        let voters = eligible().filter(|member| member.role == QuorumMember::VOTER).count();
-        let observers =
-            eligible().filter(|member| member.role == QuorumMember::OBSERVER && is_candidate(member)).count();
-        // The quorum may exceed `MAX_VOTERS` by one, so that a new voter can be promoted before a voter that should
-        // not vote is demoted.
-        voters < MAX_VOTERS && self.voters().count() <= MAX_VOTERS && observers > voters % 2
-    }
-
-    /// Returns whether `member` is an observer that should request promotion to voter.
-    pub fn should_promote(&self, member: &QuorumMember) -> bool {
-        member.role == QuorumMember::OBSERVER && self.needs_voter() && self.may_vote(member)
-    }
-
-    /// Returns whether `member` is eligible to be a voter: it has the controller role and is not drained. A voter that
-    /// loses its eligibility keeps voting until another node replaces it.
-    pub fn may_vote(&self, member: &QuorumMember) -> bool {
-        !member.is_broker_only && !self.is_drained(member.node_id())
-    }
-
-    fn is_up(&self, node_id: BrokerId) -> bool {
+    pub(crate) fn is_up(&self, node_id: BrokerId) -> bool {
         self.node(node_id).is_some_and(|broker| !broker.fenced)
-    }
-
-    /// Returns the voter to demote to observer if the number of voters is even and no promotion can make it odd.
-    /// Prefers a voter that should not vote, then a fenced one. Never returns the active controller, which can be
-    /// demoted only after another node has taken over.
-    fn voter_to_demote(&self) -> Option<&QuorumMember> {
-        let is_member = |id: BrokerId| self.quorum().any(|member| member.node_id() == id);
-        // An even number of voters is normally made odd by demoting one. This is skipped while a registered broker is
-        // missing from the quorum: that broker is about to rejoin, for example with a new disk, and can be promoted
-        // instead.
-        if self.voters().count() % 2 == 1
-            || self.needs_voter_when_all_up()
-            || !self.nodes().all(|node| is_member(node.id))
-        {
-            return None;
-        }
-        let is_controller = |member: &QuorumMember| self.controller() == Some(member.node_id());
-        let order = |member: &&QuorumMember| {
-            (!self.may_vote(member), !is_controller(member), !self.is_up(member.node_id()), member.member_id)
-        };
-        self.voters().max_by_key(order).filter(|member| !is_controller(member))
     }
 }
 
@@ -208,13 +146,6 @@ impl EntryBuilder<'_> {
             return Err(UnregisterBrokerError::NoMajority { up, voters });
         }
         Ok(Record::QuorumMember(QuorumMember { role: QuorumMember::REMOVED, ..member.clone() }))
-    }
-
-    /// Returns the record that demotes a voter to make the number of voters odd, or no record if none should be
-    /// demoted.
-    pub(super) fn demotion_records(&self) -> Vec<Record> {
-        let demote = |member: &QuorumMember| QuorumMember { role: QuorumMember::OBSERVER, ..member.clone() };
-        self.image.voter_to_demote().map(demote).map(Record::QuorumMember).into_iter().collect()
     }
 
     /// Takes the next step in removing the quorum member of a node that has rejoined without its metadata log: first

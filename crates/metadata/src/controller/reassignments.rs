@@ -5,7 +5,7 @@
 
 use chronik_protocol::types::{BrokerId, PartitionKey};
 
-use super::EntryBuilder;
+use super::{AUDIT_TOPIC_ID, EntryBuilder};
 use crate::error::ReassignmentError;
 use crate::feature_level::Feature;
 use crate::image::{Partition, RemovalBound};
@@ -18,6 +18,8 @@ pub(super) struct ReplicaAssignment {
     pub isr: Vec<BrokerId>,
     pub adding: Vec<BrokerId>,
     pub removing: Vec<BrokerId>,
+    pub is_automatic_move: bool,
+    pub intended_replicas: u16,
 }
 
 fn without(ids: &[BrokerId], excluded: &[BrokerId]) -> Vec<BrokerId> {
@@ -31,6 +33,8 @@ impl ReplicaAssignment {
             isr: partition.isr().to_vec(),
             adding: partition.adding().to_vec(),
             removing: partition.removing().to_vec(),
+            is_automatic_move: partition.is_automatic_move,
+            intended_replicas: partition.intended_replicas,
         }
     }
 
@@ -55,7 +59,7 @@ impl ReplicaAssignment {
         }
         let ReplicaAssignment { replicas, isr, removing, .. } = self;
         let [replicas, isr] = [replicas, isr].map(|ids| without(&ids, &removing));
-        ReplicaAssignment { replicas, isr, adding: Vec::new(), removing: Vec::new() }
+        ReplicaAssignment { replicas, isr, adding: Vec::new(), removing: Vec::new(), is_automatic_move: false, ..self }
     }
 
     /// Returns the assignment that starts a reassignment to `target`. Replicas that an earlier reassignment was adding
@@ -69,6 +73,7 @@ impl ReplicaAssignment {
             isr: without(&self.isr, &dropped),
             adding: without(target, &original),
             removing,
+            ..*self
         }
     }
 
@@ -111,7 +116,13 @@ impl EntryBuilder<'_> {
             None if !partition.is_reassigning() => return Err(ReassignmentError::NotInProgress),
             None => without(&before.replicas, &before.adding),
         };
-        let assignment = before.reassign_to(&target);
+        let mut assignment = ReplicaAssignment { is_automatic_move: false, ..before.reassign_to(&target) };
+        // An operator's choice of brokers is final, except that the audit topic follows the size of the cluster.
+        let only_reorders =
+            !partition.is_reassigning() && assignment.adding.is_empty() && assignment.removing.is_empty();
+        if !only_reorders && topic.id != AUDIT_TOPIC_ID {
+            assignment.intended_replicas = 0;
+        }
         assignment.check_no_data_loss(partition)?;
         if assignment == before {
             return Ok(());

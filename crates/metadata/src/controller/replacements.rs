@@ -1,241 +1,319 @@
-//! Reassigns the replicas of brokers that have been offline longer than `broker.replacement.timeout.ms`. Such brokers
-//! are called lost.
+//! The reassignments that the controller starts by itself (decision 0068). They replace the replicas of *lost* brokers,
+//! which have been offline longer than `broker.replacement.timeout.ms`, and give a partition the replicas and racks
+//! that were unavailable when it was created.
 //!
-//! Each replacement is an ordinary reassignment, so the replica on the lost broker stays assigned until a new one is in
-//! sync. Only a few run concurrently, starting with the partitions that have the smallest ISR. If the broker comes
-//! back, unfinished replacements are canceled, because its replicas have less to catch up on than new ones. New
-//! replicas that are already in sync are kept.
+//! An old replica stays assigned until the new one is in sync. A move is withheld if it would concentrate a partition
+//! in fewer racks or fill a disk. It is canceled if the lost broker comes back or the new replica no longer fits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_protocol::types::{BrokerId, PartitionId, TopicId};
+use chronik_protocol::types::{BrokerId, PartitionKey};
 
+use super::disk_space::{DiskForecast, DiskReports};
 use super::reassignments::ReplicaAssignment;
 use super::{ControllerConfig, EntryBuilder};
+use crate::availability::WithheldMoves;
 use crate::entry::RECORD_OVERHEAD;
 use crate::image::{Image, Partition};
-use crate::placement::ReplicaPlacer;
 use crate::record::Record;
+use crate::request::ReportDiskSpace;
 
-/// The maximum number of partitions that are reassigned concurrently away from long-offline brokers. It limits the
-/// extra replication load on brokers that also serve clients.
-const MAX_CONCURRENT_REPLACEMENTS: usize = 50;
-/// The minimum interval between scans for replicas to reassign away from long-offline brokers.
-const SCAN_INTERVAL_MS: u64 = 1_000;
-/// The interval between scans for replicas on long-offline brokers while none of them can be reassigned. It is longer
-/// than the normal interval because each scan visits every partition.
-const IDLE_SCAN_INTERVAL_MS: u64 = 60_000;
-/// The time after which a reassignment away from an offline broker is considered stalled and no longer counts against
-/// `MAX_CONCURRENT_REPLACEMENTS`.
+/// The maximum number of concurrent automatic reassignments. It limits the extra load on brokers that serve clients.
+const MAX_CONCURRENT_MOVES: usize = 50;
+/// The time after which a reassignment is considered stalled and no longer counts against `MAX_CONCURRENT_MOVES`.
 const STALLED_AFTER_MS: u64 = 1_800_000;
+/// The maximum number of partitions for which one scan searches brokers. The next scan continues after them.
+const PARTITIONS_PER_SCAN: usize = 2_000;
+/// The interval between scans while replicas are being moved.
+const SCAN_INTERVAL_MS: u64 = 1_000;
+/// A scan visits every partition, so the interval between idle scans is 1 ms for this many partitions.
+const PARTITIONS_PER_IDLE_MS: u64 = 10;
+const MAX_IDLE_SCAN_INTERVAL_MS: u64 = 60_000;
+/// The time for which a broker receives no replicas after a copy to it was canceled for lack of disk space.
+const OVERCOMMITTED_BACKOFF_MS: u64 = 60_000;
 
-/// Returns the effective `broker.replacement.timeout.ms`, or `None` if replicas are never reassigned away from offline
-/// brokers.
+/// Returns the effective `broker.replacement.timeout.ms`, or `None` if offline nodes are never replaced.
 pub(super) fn replacement_timeout_ms(image: &Image, config: &ControllerConfig) -> Option<u64> {
     let dynamic =
         image.broker_configs(None).get("broker.replacement.timeout.ms").and_then(|ms| ms.trim().parse::<i64>().ok());
-    // A negative timeout means that replicas are never reassigned away from offline brokers.
     dynamic.map_or(config.broker_replacement_timeout_ms, |ms| ms.try_into().ok())
 }
 
-/// The original and the target replicas of a partition that this controller is reassigning away from a long-offline
-/// broker.
-struct Replacement {
-    before: Vec<BrokerId>,
-    target: Vec<BrokerId>,
-}
-
-/// The in-memory state of the automatic reassignments away from long-offline brokers. It is not replicated, so a
-/// reassignment that an earlier controller started runs to completion even if the broker comes back.
+/// The in-memory state of the automatic reassignments. Times are monotonic milliseconds.
 #[derive(Default)]
 pub(super) struct Replacements {
-    last_scan_ms: Option<u64>,
-    /// Which brokers were unfenced and which were long offline at the last scan for replicas to reassign. Set only if
-    /// that scan found nothing to do. Scans are less frequent until these sets of brokers change.
-    idle_brokers: Option<BrokerStates>,
-    started: BTreeMap<(TopicId, PartitionId), Replacement>,
-    /// For each partition that is being reassigned away from a long-offline broker, the monotonic time at which this
-    /// controller first saw the reassignment in progress.
-    copying_since_ms: BTreeMap<(TopicId, PartitionId), u64>,
-}
-
-/// A snapshot of which brokers are unfenced and which have been offline long enough to have their replicas reassigned.
-/// If a scan found no replica to reassign, scans are less frequent until this snapshot changes.
-#[derive(PartialEq, Eq)]
-struct BrokerStates {
-    lost: BTreeSet<BrokerId>,
-    /// The unfenced brokers, each with whether it has `broker.drain=true` and therefore accepts no new replicas.
-    serving: Vec<(BrokerId, bool)>,
-}
-
-impl BrokerStates {
-    fn from_image(image: &Image, lost: &BTreeSet<BrokerId>) -> Self {
-        let serving = image.brokers().filter(|broker| !broker.fenced).map(|broker| (broker.id, broker.is_drained));
-        BrokerStates { lost: lost.clone(), serving: serving.collect() }
-    }
+    last_tick_ms: u64,
+    next_scan_ms: u64,
+    /// The brokers' reports, or `None` while no decision depends on them.
+    reports: Option<DiskReports>,
+    /// The time at which this controller first saw each automatic reassignment in progress.
+    copying_since_ms: BTreeMap<PartitionKey, u64>,
+    /// The brokers that receive no replicas until the given time; see [`OVERCOMMITTED_BACKOFF_MS`].
+    backoff_until_ms: BTreeMap<BrokerId, u64>,
+    /// The number of partitions that the current pass has decided on, and the moves that it has withheld.
+    pass: (usize, WithheldMoves),
+    /// The result of the last complete pass over the partitions.
+    pub withheld: WithheldMoves,
 }
 
 impl Replacements {
-    /// Returns whether the next partition scan is due, and if so records `now_ms` as its time. The scan starts or
-    /// cancels reassignments away from long-offline brokers.
-    pub fn try_start_scan(&mut self, now_ms: u64, lost: &BTreeSet<BrokerId>, image: &Image) -> bool {
-        let has_elapsed =
-            |interval_ms| self.last_scan_ms.is_none_or(|last_scan_ms| now_ms >= last_scan_ms + interval_ms);
-        if !has_elapsed(SCAN_INTERVAL_MS) || lost.is_empty() && self.started.is_empty() {
-            return false;
-        }
-        if !has_elapsed(IDLE_SCAN_INTERVAL_MS)
-            && self.idle_brokers.as_ref().is_some_and(|idle| *idle == BrokerStates::from_image(image, lost))
-        {
-            return false;
-        }
-        self.last_scan_ms = Some(now_ms);
-        true
+    pub fn wants_reports(&self) -> bool {
+        self.reports.is_some()
     }
 
-    /// Records `all` as the partitions that are being reassigned away from long-offline brokers. Returns how many of
-    /// these reassignments have been running for less than `STALLED_AFTER_MS`.
-    fn count_copying(&mut self, now_ms: u64, all: impl Iterator<Item = (TopicId, PartitionId)>) -> usize {
+    pub fn add_report(&mut self, image: &Image, report: ReportDiskSpace) {
+        if let Some(reports) = &mut self.reports {
+            let was_complete = reports.is_complete(image);
+            reports.add(self.last_tick_ms, image, report);
+            if !was_complete && reports.is_complete(image) {
+                self.next_scan_ms = 0;
+            }
+        }
+    }
+
+    /// Scans the partitions if that is due, and returns the records that cancel or else start reassignments.
+    pub fn run(
+        &mut self,
+        builder: &EntryBuilder<'_>,
+        now_ms: u64,
+        lost: &BTreeSet<BrokerId>,
+        healthy: &BTreeSet<BrokerId>,
+    ) -> Vec<Record> {
+        let image = &builder.image;
+        self.last_tick_ms = now_ms;
+        if now_ms < self.next_scan_ms {
+            return Vec::new();
+        }
+        let mut partitions: Vec<_> = image.partitions().filter(|(_, partition)| partition.may_be_copied()).collect();
+        partitions.sort_by_key(|(_, partition)| partition.isr().len());
+        let slots = MAX_CONCURRENT_MOVES.saturating_sub(self.count_copying(now_ms, &partitions));
+        let mut reports = self.reports.take().unwrap_or_else(|| DiskReports::new(now_ms));
+        reports.expire(now_ms, image);
+        self.backoff_until_ms.retain(|_, until_ms| now_ms < *until_ms);
+
+        let available = image.brokers().filter(|broker| !broker.fenced && !broker.is_drained);
+        let mut scan = Scan {
+            image,
+            now_ms,
+            lost,
+            healthy,
+            reports: &reports,
+            disks: reports.forecasts(&partitions),
+            loads: available.map(|broker| (broker.id, image.load(broker.id).replicas)).collect(),
+            backoff_until_ms: &mut self.backoff_until_ms,
+            withheld: self.pass.1,
+            awaits_reports: false,
+        };
+        let mut changes: Vec<_> =
+            partitions.iter().filter_map(|(key, p)| Some((*key, scan.cancel(*key, p)?))).collect();
+        if changes.is_empty() {
+            partitions.retain(|(_, p)| p.intended_replicas > 0 || p.replicas().iter().any(|id| lost.contains(id)));
+            let batch = partitions.iter().skip(self.pass.0).take(PARTITIONS_PER_SCAN);
+            changes = batch.filter_map(|(key, p)| Some((*key, scan.start(*key, p)?))).take(slots).collect();
+            if changes.len() < slots && !scan.awaits_reports {
+                self.pass = (self.pass.0 + PARTITIONS_PER_SCAN, scan.withheld);
+            }
+            if self.pass.0 >= partitions.len() {
+                self.withheld = std::mem::take(&mut self.pass).1;
+            }
+        }
+
+        let is_busy = scan.awaits_reports || !changes.is_empty() || !self.copying_since_ms.is_empty();
+        let idle_ms = if is_busy || self.pass.0 > 0 && !lost.is_empty() {
+            0
+        } else {
+            image.partition_count() / PARTITIONS_PER_IDLE_MS
+        };
+        self.next_scan_ms = now_ms + idle_ms.clamp(SCAN_INTERVAL_MS, MAX_IDLE_SCAN_INTERVAL_MS);
+        if !changes.is_empty() {
+            reports.invalidate(now_ms, builder.offset);
+        }
+        self.reports = (is_busy || self.withheld.disk_space + self.pass.1.disk_space > 0).then_some(reports);
+        builder.automatic_reassignment_records(changes)
+    }
+
+    /// Returns the number of automatic reassignments that have been copying for less than [`STALLED_AFTER_MS`].
+    fn count_copying(&mut self, now_ms: u64, partitions: &[(PartitionKey, &Partition)]) -> usize {
+        let copying = partitions.iter().filter(|(_, partition)| partition.is_automatic_move && partition.leader >= 0);
         self.copying_since_ms =
-            all.map(|key| (key, self.copying_since_ms.get(&key).copied().unwrap_or(now_ms))).collect();
+            copying.map(|(key, _)| (*key, self.copying_since_ms.get(key).copied().unwrap_or(now_ms))).collect();
         self.copying_since_ms.values().filter(|since_ms| now_ms < **since_ms + STALLED_AFTER_MS).count()
-    }
-
-    /// Stops tracking reassignments away from offline brokers that have completed or that another reassignment has
-    /// superseded.
-    fn retain_current(&mut self, image: &Image) {
-        self.started.retain(|(topic_id, index), replacement| {
-            let partition = image.partition(*topic_id, *index);
-            partition.is_some_and(|partition| {
-                partition.is_reassigning() && partition.target_replicas().eq(replacement.target.iter().copied())
-            })
-        });
     }
 }
 
-impl EntryBuilder<'_> {
-    /// Returns the partition changes that cancel reassignments away from brokers that are back online. If there are
-    /// none, returns the changes that start reassigning replicas away from the long-offline brokers in `lost`. Returns
-    /// no records if there is nothing to do.
-    pub(super) fn replacement_records(
-        &self,
-        now_ms: u64,
-        lost: &BTreeSet<BrokerId>,
-        replacements: &mut Replacements,
-    ) -> Vec<Record> {
-        replacements.retain_current(&self.image);
-        replacements.idle_brokers = None;
-        let mut changes = self.cancellations(replacements);
-        if changes.is_empty() {
-            changes = self.new_replacements(now_ms, lost, replacements);
+/// One round of decisions. It tracks the load and the disk space that its own decisions add.
+struct Scan<'a> {
+    image: &'a Image,
+    now_ms: u64,
+    lost: &'a BTreeSet<BrokerId>,
+    healthy: &'a BTreeSet<BrokerId>,
+    reports: &'a DiskReports,
+    disks: BTreeMap<BrokerId, DiskForecast>,
+    /// The number of replicas on each broker that may receive more.
+    loads: BTreeMap<BrokerId, u64>,
+    backoff_until_ms: &'a mut BTreeMap<BrokerId, u64>,
+    withheld: WithheldMoves,
+    /// Whether a decision was postponed until the brokers have reported their disk space.
+    awaits_reports: bool,
+}
+
+impl Scan<'_> {
+    /// Returns the target replicas that undo the unwanted part of an automatic reassignment, if it has one. New
+    /// replicas that have caught up are kept.
+    fn cancel(&mut self, key: PartitionKey, partition: &Partition) -> Option<Vec<BrokerId>> {
+        if !partition.is_automatic_move {
+            return None;
         }
-        let (mut records, mut bytes) = (Vec::new(), 0);
-        for ((topic_id, index), target) in changes {
+        let mut target: Vec<_> = partition.target_replicas().collect();
+        for &new in partition.adding().iter().filter(|id| !partition.is_in_isr_or_elr(**id)) {
+            let is_overcommitted = self.disks.get(&new).is_some_and(|disk| disk.is_overcommitted());
+            let peers = |id| self.rack_peers(id, &target, new);
+            let old = partition.removing().iter().copied().filter(|id| !target.contains(id));
+            // A replica that has come back has less to catch up on than a new one.
+            let returned = old.clone().find(|id| self.loads.contains_key(id) && peers(*id) <= peers(new));
+            if returned.is_none() && !is_overcommitted && !self.lost.contains(&new) {
+                continue;
+            }
+            let restored = returned.or_else(|| old.min_by_key(|id| peers(*id)));
+            target = target.iter().filter_map(|id| if *id == new { restored } else { Some(*id) }).collect();
+            let freed_bytes = self.reports.replica_bytes(key).unwrap_or(0);
+            self.disks.entry(new).and_modify(|disk| *disk = disk.plus(-freed_bytes));
+            if is_overcommitted {
+                self.backoff_until_ms.insert(new, self.now_ms + OVERCOMMITTED_BACKOFF_MS);
+            }
+        }
+        if_changed(partition, target)
+    }
+
+    /// Returns new target replicas for a partition, if it needs them and they do no harm.
+    fn start(&mut self, key: PartitionKey, partition: &Partition) -> Option<Vec<BrokerId>> {
+        // A partition without a leader has no source to copy from.
+        if partition.leader < 0 {
+            return None;
+        }
+        // A reassignment in progress is left alone, unless it adds a replica on a lost broker and cannot complete.
+        let replaceable = if partition.is_reassigning() { partition.adding() } else { partition.replicas() };
+        let mut target: Vec<_> = partition.target_replicas().collect();
+        for position in 0..target.len() {
+            if self.lost.contains(&target[position]) && replaceable.contains(&target[position]) {
+                target[position] = self.replacement(key, partition, &target, target[position]);
+            }
+        }
+        let is_settled = !partition.is_reassigning() && partition.isr().len() == partition.replicas().len();
+        if is_settled && partition.intended_replicas > 0 {
+            self.improve(key, partition, &mut target);
+        }
+        if_changed(partition, target)
+    }
+
+    /// Returns the broker that takes over the replica on the `lost` broker, or `lost` if the move is withheld.
+    fn replacement(
+        &mut self,
+        key: PartitionKey,
+        partition: &Partition,
+        target: &[BrokerId],
+        lost: BrokerId,
+    ) -> BrokerId {
+        let mut candidates = self.candidates(partition, target, lost);
+        if candidates.is_empty() {
+            self.withheld.no_broker += 1;
+            return lost;
+        }
+        // Racks do not matter to a partition that rejects writes or is down to one disk.
+        let topic = self.image.topic_by_id(key.topic_id);
+        let min_isr = topic.map_or(1, |topic| self.image.min_insync_replicas(topic).of(target.len()));
+        if target.iter().filter(|id| !self.lost.contains(id)).count() >= min_isr.max(2) {
+            candidates.retain(|id| self.rack_peers(*id, target, lost) <= self.rack_peers(lost, target, lost));
+        }
+        self.withheld.rack += u64::from(candidates.is_empty());
+        self.allocate(key, &candidates).unwrap_or(lost)
+    }
+
+    /// Adds the intended replicas that `target` lacks, or else moves replicas to racks that have fewer of them.
+    fn improve(&mut self, key: PartitionKey, partition: &Partition, target: &mut Vec<BrokerId>) {
+        while target.len() < partition.intended_replicas.into()
+            && let Some(new) = self.allocate(key, &self.candidates(partition, target, BrokerId::NONE))
+        {
+            target.push(new);
+        }
+        if target.len() > partition.replicas().len() {
+            return;
+        }
+        for position in (1..target.len()).rev() {
+            let old = target[position];
+            if self.rack_peers(old, target, old) == 0 {
+                continue;
+            }
+            let mut candidates = self.candidates(partition, target, old);
+            candidates.retain(|id| self.rack_peers(*id, target, old) < self.rack_peers(old, target, old));
+            target[position] = self.allocate(key, &candidates).unwrap_or(old);
+        }
+    }
+
+    /// Returns the brokers that could take the place of `leaving`, ordered by the use of their racks and by their load.
+    fn candidates(&self, partition: &Partition, target: &[BrokerId], leaving: BrokerId) -> Vec<BrokerId> {
+        let is_spare = |id: &BrokerId| !partition.has_replica_on(*id) && !target.contains(id);
+        let mut candidates: Vec<_> = self.loads.keys().copied().filter(is_spare).collect();
+        candidates.sort_by_cached_key(|id| (self.rack_peers(*id, target, leaving), self.loads.get(id)));
+        candidates
+    }
+
+    /// Returns the first candidate with enough disk space for a replica of the partition, and reserves that space.
+    fn allocate(&mut self, key: PartitionKey, candidates: &[BrokerId]) -> Option<BrokerId> {
+        if candidates.is_empty() {
+            return None;
+        }
+        let have_all_reported = self.reports.replica_bytes(key).is_some() && self.reports.is_complete(self.image);
+        if !have_all_reported && !self.reports.has_timed_out(self.now_ms) {
+            self.awaits_reports = true;
+            return None;
+        }
+        let mut usable =
+            candidates.iter().filter(|id| self.healthy.contains(id) && !self.backoff_until_ms.contains_key(id));
+        let with_replica = |id: &BrokerId| Some((*id, self.reports.with_replica(*self.disks.get(id)?, key)?));
+        let Some((id, disk)) = usable.find_map(with_replica) else {
+            self.withheld.disk_space += 1;
+            return None;
+        };
+        self.disks.insert(id, disk);
+        *self.loads.entry(id).or_default() += 1;
+        Some(id)
+    }
+
+    /// Returns the number of `replicas`, apart from `leaving`, that share a rack with the broker `id`.
+    fn rack_peers(&self, id: BrokerId, replicas: &[BrokerId], leaving: BrokerId) -> usize {
+        self.image.rack_peers(id, replicas.iter().copied().filter(|other| *other != leaving))
+    }
+}
+
+fn if_changed(partition: &Partition, target: Vec<BrokerId>) -> Option<Vec<BrokerId>> {
+    (!partition.target_replicas().eq(target.iter().copied())).then_some(target)
+}
+
+impl EntryBuilder<'_> {
+    /// Returns the records that reassign partitions to their targets, as far as they fit into one entry.
+    fn automatic_reassignment_records(&self, changes: Vec<(PartitionKey, Vec<BrokerId>)>) -> Vec<Record> {
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        for (PartitionKey { topic_id, index }, target) in changes {
             let Some(topic) = self.image.topic_by_id(topic_id) else { continue };
             let Some(partition) = topic.partition(index) else { continue };
-            let assignment = ReplicaAssignment::from_partition(partition).reassign_to(&target);
-            let record = self.assignment_change_record(
-                topic,
-                index,
-                partition,
-                assignment,
-                self.min_insync_replicas_of(topic.name()),
-            );
+            let mut assignment = ReplicaAssignment::from_partition(partition).reassign_to(&target);
+            // An operator's reassignment stays the operator's, so the controller never cancels it.
+            assignment.is_automatic_move |= !partition.is_reassigning();
+            let sharing =
+                |ids: &[BrokerId]| ids.iter().map(|id| self.image.rack_peers(*id, ids.iter().copied())).sum::<usize>();
+            if sharing(&target) > sharing(&Vec::from_iter(partition.target_replicas())) {
+                assignment.intended_replicas = assignment.intended_replicas.max(target.len() as u16);
+            }
+            let min_isr = self.min_insync_replicas_of(topic.name());
+            let record = self.assignment_change_record(topic, index, partition, assignment, min_isr);
             bytes += record.encoded_len() + RECORD_OVERHEAD;
             if bytes > self.limits.max_entry_bytes {
                 break;
             }
             records.push(record);
-            let before = partition.replicas().to_vec();
-            match replacements.started.get_mut(&(topic_id, index)) {
-                Some(replacement) => replacement.target = target,
-                None if !partition.is_reassigning() => {
-                    replacements.started.insert((topic_id, index), Replacement { before, target });
-                }
-                // This controller did not start the reassignment in progress, so it must not cancel it later.
-                None => {}
-            }
         }
         records
-    }
-
-    /// Finds the partitions whose offline broker came back before the reassignment away from it completed. Returns each
-    /// with the target replicas that cancel the unfinished part of the reassignment.
-    fn cancellations(&self, replacements: &Replacements) -> Vec<((TopicId, PartitionId), Vec<BrokerId>)> {
-        let with_returned_replica = |(topic_id, index): (TopicId, PartitionId)| {
-            let partition = self.image.partition(topic_id, index);
-            partition.filter(|partition| partition.removing().iter().any(|id| self.is_serving(*id)))
-        };
-        let is_valid_target = |partition: &Partition, target: &[BrokerId]| {
-            !partition.target_replicas().eq(target.iter().copied())
-                && ReplicaAssignment::from_partition(partition)
-                    .reassign_to(target)
-                    .check_no_data_loss(partition)
-                    .is_ok()
-        };
-        let cancel = |(key, replacement): (&(TopicId, PartitionId), &Replacement)| {
-            let partition = with_returned_replica(*key)?;
-            let target = self.target_after_return(partition, &replacement.before);
-            is_valid_target(partition, &target).then_some((*key, target))
-        };
-        replacements.started.iter().filter_map(cancel).collect()
-    }
-
-    /// Returns the target replicas of a partition whose offline broker came back while its replica was being
-    /// reassigned. The result has the size and order of the original replicas, `before`. Prefers new replicas that are
-    /// in sync, then replicas on brokers that came back, then new replicas that are still catching up.
-    fn target_after_return(&self, partition: &Partition, before: &[BrokerId]) -> Vec<BrokerId> {
-        let (removing, adding) = (partition.removing(), partition.adding());
-        let retained = before.iter().filter(|id| !removing.contains(id));
-        let in_sync = adding.iter().filter(|id| partition.isr().contains(id));
-        let returned = before.iter().filter(|id| removing.contains(id) && self.is_serving(**id));
-        let catching_up = adding.iter().filter(|id| !partition.isr().contains(id));
-        let chosen: Vec<_> =
-            retained.chain(in_sync).chain(returned).chain(catching_up).copied().take(before.len()).collect();
-        let mut new = chosen.iter().copied().filter(|id| !before.contains(id));
-        before.iter().filter_map(|id| if chosen.contains(id) { Some(*id) } else { new.next() }).collect()
-    }
-
-    /// Returns the next partitions to reassign away from the long-offline brokers in `lost`, each with its new target
-    /// replicas.
-    fn new_replacements(
-        &self,
-        now_ms: u64,
-        lost: &BTreeSet<BrokerId>,
-        replacements: &mut Replacements,
-    ) -> Vec<((TopicId, PartitionId), Vec<BrokerId>)> {
-        if lost.iter().all(|id| self.image.load(*id).replicas == 0) {
-            return Vec::new();
-        }
-        let all = || {
-            let topics = self.image.topics();
-            topics.flat_map(|topic| topic.indexed_partitions().map(|(index, p)| ((topic.id, index), p)))
-        };
-        // A partition that is already being reassigned is left alone, unless that reassignment is adding a replica on a
-        // long-offline broker and therefore cannot complete.
-        let is_replaced = |partition: &Partition, id: BrokerId| {
-            lost.contains(&id) && (!partition.is_reassigning() || partition.adding().contains(&id))
-        };
-        let is_due = |partition: &Partition| partition.target_replicas().any(|id| is_replaced(partition, id));
-        // A partition without a leader has no source to copy from.
-        let with_leader = || all().filter(|(_, partition)| partition.leader >= 0);
-        let is_in_progress = |partition: &Partition| partition.removing().iter().any(|id| lost.contains(id));
-        let in_progress = with_leader().filter(|(_, partition)| is_in_progress(partition) && !is_due(partition));
-        let in_progress = replacements.count_copying(now_ms, in_progress.map(|(key, _)| key));
-        let mut due: Vec<_> = with_leader().filter(|(_, partition)| is_due(partition)).collect();
-        due.sort_by_key(|(_, partition)| partition.isr().len());
-        let mut placement = ReplicaPlacer::from_image(&self.image, false);
-        let replace = |(key, partition): ((TopicId, PartitionId), &Partition)| {
-            let kept: Vec<_> = partition.target_replicas().filter(|id| !is_replaced(partition, *id)).collect();
-            // If too few brokers are available for the new replicas, the partition is left unchanged, because the
-            // offline brokers may still come back.
-            Some((key, placement.place(&kept, partition.target_replicas().count()).ok()?))
-        };
-        let changes: Vec<_> =
-            due.into_iter().filter_map(replace).take(MAX_CONCURRENT_REPLACEMENTS.saturating_sub(in_progress)).collect();
-        if changes.is_empty() && in_progress == 0 {
-            replacements.idle_brokers = Some(BrokerStates::from_image(&self.image, lost));
-        }
-        changes
     }
 }

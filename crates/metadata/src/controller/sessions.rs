@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_protocol::types::{BrokerId, Offset};
 
+use super::bad_disks::SparedBrokers;
 use crate::error::HeartbeatError;
 use crate::image::{Broker, Fingerprint, Image, Partition};
 use crate::request::{BrokerHeartbeat, DiskState, HeartbeatResponse, SyncLatency};
@@ -121,6 +122,7 @@ pub(super) struct BrokerSessions {
     /// Hashes of the metadata image that brokers recently reported, by offset and broker. They are compared to detect
     /// diverged metadata.
     fingerprints: BTreeMap<Offset, BTreeMap<BrokerId, Fingerprint>>,
+    pub spared: SparedBrokers,
 }
 
 /// The brokers whose state must change, each list ordered by ID.
@@ -154,6 +156,7 @@ impl BrokerSessions {
             unreachable: BTreeSet::new(),
             down: BTreeSet::new(),
             fingerprints: BTreeMap::new(),
+            spared: SparedBrokers::default(),
         }
     }
 
@@ -203,17 +206,23 @@ impl BrokerSessions {
         }
         let session = self.by_broker.entry(broker_id).or_insert(BrokerSession::new(now_ms));
         (session.last_contact_ms, session.has_exited) = (now_ms, false);
-        session.last_heartbeat = Some(heartbeat);
+        session.last_heartbeat = Some(heartbeat.clone());
         session.shutdown_requested_ms = want_shut_down.then(|| session.shutdown_requested_ms.unwrap_or(now_ms));
         let is_fenced_for_shutdown = want_shut_down && broker.fenced;
         session.shutdown_offset = is_fenced_for_shutdown.then(|| session.shutdown_offset.unwrap_or(committed.offset()));
         let shutdown_offset = session.shutdown_offset;
         self.compare_disks(now_ms, committed);
+        let bad_disks = self.brokers_with_disk_state(committed, DiskState::Full);
+        self.spared.update(now_ms, committed, &bad_disks, &heartbeat);
+        let is_spared = self.spared.ids.contains(&broker_id);
+        let must_resign = is_spared && self.is_local(committed, broker_id);
         let majority_fingerprint =
             fingerprint.and_then(|fingerprint| self.check_fingerprint(committed, broker_id, fingerprint));
         Ok(HeartbeatResponse {
             majority_fingerprint,
-            is_fenced_for_disk: self.brokers_with_disk_state(committed, DiskState::Full).contains(&broker_id),
+            is_fenced_for_disk: bad_disks.contains(&broker_id) && !is_spared,
+            next_controller: must_resign.then(|| self.healthy_voter(committed)).flatten(),
+            wants_disk_report: false,
             is_caught_up: metadata_offset >= broker_epoch,
             is_fenced: broker.fenced,
             is_unreachable,
@@ -284,6 +293,29 @@ impl BrokerSessions {
             affected.into_iter().filter(move |_| are_enough).map(|broker| broker.id)
         };
         outnumbered(false).chain(outnumbered(true)).collect()
+    }
+
+    /// Returns the nodes that can take on more work: they are unfenced, alive, not stopping, and have a good disk.
+    pub fn healthy_nodes(&self, image: &Image) -> BTreeSet<BrokerId> {
+        let is_fit = |session: &BrokerSession| {
+            session.disk_state() == DiskState::Writable && session.shutdown_requested_ms.is_none()
+        };
+        let unfenced = image.nodes().filter(|node| !node.fenced).map(|node| node.id);
+        unfenced.filter(|id| self.is_alive(image, *id) && self.by_broker.get(id).is_none_or(is_fit)).collect()
+    }
+
+    /// Returns the time in milliseconds since a broker's last heartbeat.
+    pub fn silence_ms(&self, broker_id: BrokerId, now_ms: u64) -> u64 {
+        self.by_broker.get(&broker_id).map_or(u64::MAX, |session| now_ms.saturating_sub(session.last_contact_ms))
+    }
+
+    fn healthy_voter(&self, image: &Image) -> Option<BrokerId> {
+        let healthy = self.healthy_nodes(image);
+        image
+            .voters()
+            .filter(|voter| image.may_vote(voter))
+            .map(|voter| voter.node_id())
+            .find(|id| healthy.contains(id))
     }
 
     /// Returns the last heartbeat received from a broker.
@@ -363,7 +395,7 @@ impl BrokerSessions {
             let is_down = self.down.contains(&broker.id) || session.has_exited;
             let is_offline = (is_expired || is_down) && !is_local;
             let needs_fencing = heartbeat.is_some_and(|heartbeat| heartbeat.want_fence || heartbeat.want_shut_down)
-                || full.contains(&broker.id);
+                || full.contains(&broker.id) && !self.spared.ids.contains(&broker.id);
             let is_in_handover =
                 session.shutdown_requested_ms.is_some_and(|since_ms| now_ms < since_ms + HANDOVER_DELAY_MS);
             let is_caught_up = heartbeat.is_some_and(|heartbeat| heartbeat.metadata_offset >= broker.epoch);
@@ -377,7 +409,9 @@ impl BrokerSessions {
                     transitions.handing_over.push(broker.id)
                 }
                 false if is_offline || needs_fencing => transitions.to_fence.push(broker.id),
-                false if low.contains(&broker.id) => transitions.handing_over.push(broker.id),
+                false if low.contains(&broker.id) || full.contains(&broker.id) => {
+                    transitions.handing_over.push(broker.id)
+                }
                 _ => {}
             }
         }
@@ -411,16 +445,16 @@ impl BrokerSessions {
             && (unknown.is_empty() || !image.topics().flat_map(|topic| topic.partitions()).any(is_left_to_unknown))
     }
 
-    /// Returns the fenced brokers that this controller has observed to be offline for at least `timeout_ms`. Brokers
+    /// Returns the fenced nodes that this controller has observed to be offline for at least `timeout_ms`. Brokers
     /// with `broker.drain=true` are excluded, because they are offline on purpose.
-    pub fn lost_brokers(&self, now_ms: u64, image: &Image, timeout_ms: u64) -> BTreeSet<BrokerId> {
+    pub fn lost_nodes(&self, now_ms: u64, image: &Image, timeout_ms: u64) -> BTreeSet<BrokerId> {
         let is_lost = |broker: &&Broker| {
             let session = self.by_broker.get(&broker.id).filter(|_| broker.fenced && !broker.is_drained);
             session.is_some_and(|session| {
                 now_ms.saturating_sub(session.last_active_ms.max(session.last_contact_ms)) >= timeout_ms
             })
         };
-        image.brokers().filter(is_lost).map(|broker| broker.id).collect()
+        image.nodes().filter(is_lost).map(|broker| broker.id).collect()
     }
 
     /// Returns the time by which the next tick is due, or `None` if no session can expire.

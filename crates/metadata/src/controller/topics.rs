@@ -8,7 +8,7 @@ use super::{AUDIT_TOPIC, AUDIT_TOPIC_ID, EntryBuilder, RECOVERY_EPOCH_BUMP, RESE
 use crate::error::{AssignmentError, CreateTopicError, DeleteTopicError, LimitError};
 use crate::ids::TopicIdGenerator;
 use crate::image::RESOURCE_TOPIC;
-use crate::placement;
+use crate::placement::{self, Placement, RECOMMENDED_REPLICATION_FACTOR};
 use crate::record::{Config, Id, Record, RemoveTopic, TopicRecord};
 use crate::request::{
     CreateTopicResult, CreateTopics, CreatedTopic, DeleteTopicResult, DeleteTopics, DeletedTopic, NewTopic,
@@ -64,7 +64,7 @@ impl EntryBuilder<'_> {
         let created = CreatedTopic {
             topic_id,
             num_partitions: replicas.len() as i32,
-            replication_factor: replicas.first().map_or(0, Vec::len) as i16,
+            replication_factor: replicas.first().map_or(0, |first| first.replicas.len()) as i16,
         };
         let id = Id::from(topic_id);
         let mut records = Vec::with_capacity(1 + replicas.len() + topic.configs.len());
@@ -115,14 +115,16 @@ impl EntryBuilder<'_> {
         &self,
         topic: &NewTopic,
         defaults: TopicDefaults,
-    ) -> Result<Vec<Vec<BrokerId>>, CreateTopicError> {
+    ) -> Result<Vec<Placement>, CreateTopicError> {
         if !topic.assignments.is_empty() {
             if topic.num_partitions != -1 || topic.replication_factor != -1 {
                 return Err(CreateTopicError::AssignmentWithCounts);
             }
-            return Ok(self.check_assignments(&topic.assignments)?);
+            return Ok(self.check_assignments(&topic.assignments)?.into_iter().map(Placement::manual).collect());
         }
+        let follows_cluster = topic.replication_factor == -1 && defaults.replication_factor == -1;
         let replication_factor = match topic.replication_factor {
+            -1 if follows_cluster => placement::default_replication_factor(&self.image) as i16,
             -1 => defaults.replication_factor,
             requested => requested,
         };
@@ -138,7 +140,22 @@ impl EntryBuilder<'_> {
         }
         // The limits are checked before placement so that a huge partition count is rejected without doing any work.
         self.check_partition_limits(num_partitions as usize, num_partitions as usize)?;
-        Ok(placement::place(&self.image, &[], num_partitions as usize, replication_factor as usize)?)
+        let mut placements = placement::place(
+            &self.image,
+            &[],
+            num_partitions as usize,
+            replication_factor as usize,
+            self.handing_over,
+        )?;
+        // The other brokers of a cluster may be starting or drained. A standalone node expects no others.
+        let is_short = follows_cluster && (replication_factor as usize) < RECOMMENDED_REPLICATION_FACTOR;
+        let is_cluster = self.expected_nodes > 1 || self.image.quorum().next().is_some();
+        if is_short && is_cluster || topic.topic_id == Some(AUDIT_TOPIC_ID) {
+            placements
+                .iter_mut()
+                .for_each(|placement| placement.intended_replicas = RECOMMENDED_REPLICATION_FACTOR as u16);
+        }
+        Ok(placements)
     }
 
     fn check_assignments(

@@ -144,6 +144,8 @@ impl Image {
             leader: BrokerId(r.leader),
             leader_epoch: LeaderEpoch(r.leader_epoch),
             partition_epoch: r.partition_epoch,
+            is_automatic_move: r.is_automatic_move,
+            intended_replicas: r.intended_replicas as u16,
         };
         match index.cmp(&partitions.as_slice().len()) {
             Ordering::Greater => {}
@@ -175,6 +177,9 @@ impl Image {
         partition.leader = r.leader.map_or(partition.leader, BrokerId);
         partition.leader_epoch = r.leader_epoch.map_or(partition.leader_epoch, LeaderEpoch);
         partition.partition_epoch = r.partition_epoch.unwrap_or(partition.partition_epoch);
+        partition.is_automatic_move =
+            r.is_automatic_move.unwrap_or(partition.is_automatic_move) && partition.is_reassigning();
+        partition.intended_replicas = r.intended_replicas.map_or(partition.intended_replicas, |count| count as u16);
         partition.log_start_offset = Offset(r.log_start_offset.unwrap_or(0)).max(partition.log_start_offset);
         self.loads.replace(partitions, index, partition);
     }
@@ -318,6 +323,8 @@ fn partition_record(topic_id: Id, index: PartitionId, partition: &Partition) -> 
         leader_epoch: partition.leader_epoch.0,
         partition_epoch: partition.partition_epoch,
         log_start_offset: partition.log_start_offset.0,
+        is_automatic_move: partition.is_automatic_move,
+        intended_replicas: partition.intended_replicas.into(),
     })
 }
 

@@ -383,6 +383,13 @@ impl Image {
         self.partitions
     }
 
+    /// Returns the partitions of all topics.
+    pub fn partitions(&self) -> impl Iterator<Item = (PartitionKey, &Partition)> {
+        self.topics().flat_map(|topic| {
+            topic.indexed_partitions().map(|(index, partition)| (PartitionKey { topic_id: topic.id, index }, partition))
+        })
+    }
+
     /// Returns a partition by topic ID and index.
     pub fn partition(&self, topic: TopicId, partition: PartitionId) -> Option<&Partition> {
         self.topic_by_id(topic)?.partition(partition)

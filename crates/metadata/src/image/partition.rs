@@ -36,6 +36,11 @@ pub struct Partition {
     /// The partition epoch, which increases with each change of the replicas, ISR or leader. An ISR change based on an
     /// older epoch is rejected (KIP-497).
     pub partition_epoch: i32,
+    /// Whether the controller has started the current reassignment by itself, and may therefore cancel it.
+    pub is_automatic_move: bool,
+    /// The intended replication factor if brokers or racks were unavailable when the replicas were chosen, and
+    /// otherwise 0. The controller adds the missing replicas and spreads them over the racks when it can.
+    pub intended_replicas: u16,
 }
 
 impl Partition {
@@ -79,6 +84,11 @@ impl Partition {
     /// Returns whether a reassignment is in progress.
     pub fn is_reassigning(&self) -> bool {
         !self.adding().is_empty() || !self.removing().is_empty()
+    }
+
+    /// Returns whether a broker is copying this partition, or the controller may make one do so.
+    pub fn may_be_copied(&self) -> bool {
+        self.isr().len() < self.replicas().len() || self.intended_replicas > 0
     }
 
     /// Returns the replicas that the partition will have after any current reassignment completes, preferred leader

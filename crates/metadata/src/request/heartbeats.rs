@@ -78,6 +78,10 @@ pub enum DiskState {
 pub struct HeartbeatResponse {
     /// Whether the broker has applied the metadata up to its own registration.
     pub is_caught_up: bool,
+    /// Whether the broker should keep [reporting its disk space](crate::request::ReportDiskSpace).
+    pub wants_disk_report: bool,
+    /// The voter that should take over from this broker, which is the active controller and has a bad disk.
+    pub next_controller: Option<BrokerId>,
     /// Whether the broker is fenced in the committed metadata.
     pub is_fenced: bool,
     /// Whether the controlled shutdown is complete: the broker is fenced, and all serving brokers have applied that

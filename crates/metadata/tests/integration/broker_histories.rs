@@ -133,6 +133,11 @@ impl Simulation {
 
     fn tick(&mut self) {
         let before = self.controller.pending_image().clone();
+        if self.controller.wants_disk_reports() {
+            // Large replicas leave no headroom, so moves are also withheld and canceled.
+            let replica_bytes = if self.rng.below(20) == 0 { 300_000_000 } else { 1_000 };
+            before.brokers().for_each(|broker| self.submit(disk_report(&before, broker.id, replica_bytes)));
+        }
         let tick = self.controller.tick(self.now_ms);
         self.next_ms = tick.next_ms;
         self.check_replaced(&before, &tick.records);

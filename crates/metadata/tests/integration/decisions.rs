@@ -525,7 +525,7 @@ fn placement_balances_brokers_and_racks() {
             locations.dedup();
             assert_eq!(locations.len(), 3, "{partition:?}");
         }
-        assert_eq!(placement::place(image, &[], 50, 3), placement::place(&image.clone(), &[], 50, 3));
+        assert_eq!(placement::place(image, &[], 50, 3, &[]), placement::place(&image.clone(), &[], 50, 3, &[]));
     }
 }
 

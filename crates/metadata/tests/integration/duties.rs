@@ -60,3 +60,18 @@ fn unclean_election_follows_the_most_specific_setting() {
         assert_eq!(leader_after(&mut controller, 0..=1), expected, "{is_enabled} {cluster:?} {topic:?}");
     }
 }
+
+/// Two of three disks are low on space, so no leadership is moved off them, but they reject writes.
+#[test]
+fn preferred_leader_that_rejects_writes_is_not_elected() {
+    let config = ControllerConfig { leader_balance_interval_ms: Some(5_000), ..ControllerConfig::default() };
+    let mut controller = controller_with(config, 3, &[2, 3]);
+    for second in 0..=6 {
+        for (id, disk) in [(1, DiskState::Low), (2, DiskState::Low), (3, DiskState::Writable)] {
+            send_heartbeat(&mut controller, second * 1_000, |image| BrokerHeartbeat { disk, ..heartbeat(id)(image) })
+                .expect("the broker is registered");
+        }
+    }
+    assert_eq!(leader_after(&mut controller, 7..=7), 3);
+    assert_eq!(leader_after(&mut controller, 8..=10), 2);
+}

@@ -2,8 +2,7 @@
 //! of operations.
 
 use chronik_metadata::controller::Controller;
-use chronik_metadata::image::{BrokerLoad, Partition};
-use chronik_metadata::placement::{BrokerCandidate, ReplicaPlacer};
+use chronik_metadata::image::Partition;
 use chronik_metadata::request::*;
 use chronik_metadata::snapshot;
 use chronik_protocol::error::ErrorCode;
@@ -198,32 +197,6 @@ fn invalid_reassignments_return_kafka_error_codes() {
         result.as_ref().is_err_and(|e| e.code() == ErrorCode::UnknownTopicOrPartition)
     };
     assert!(results.len() == 3 && results.iter().all(is_unknown), "{results:?}");
-}
-
-#[test]
-fn placement_keeps_existing_replicas_and_adds_least_loaded() {
-    let broker = |(id, rack, replicas): (i32, &str, u64)| BrokerCandidate {
-        id: BrokerId(id),
-        rack: Some(rack.to_owned()),
-        load: BrokerLoad { replicas, ..BrokerLoad::default() },
-        is_available: id != 5,
-        is_fenced: false,
-    };
-    let brokers = [(1, "a", 9), (2, "b", 4), (3, "b", 2), (4, "a", 0), (5, "c", 0)];
-    let mut placement = ReplicaPlacer::new(brokers.into_iter().map(broker));
-    assert_eq!(
-        placement.place(&[BrokerId(1)], 2),
-        Ok(vec![BrokerId(1), BrokerId(3)]),
-        "the new replica is in another rack"
-    );
-    assert_eq!(placement.place(&[BrokerId(1), BrokerId(2)], 2), Ok(vec![BrokerId(1), BrokerId(2)]));
-    assert_eq!(
-        placement.place(&[BrokerId(5), BrokerId(2)], 3),
-        Ok([5, 2, 4].map(BrokerId).to_vec()),
-        "an unavailable broker keeps its existing replica"
-    );
-    assert!(placement.place(&[BrokerId(5)], 6).is_err());
-    assert!(placement.place(&[], 5).is_err());
 }
 
 fn key(controller: &Controller) -> PartitionKey {

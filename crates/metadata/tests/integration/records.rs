@@ -393,18 +393,22 @@ fn reassignment_fields_have_pinned_bytes() {
         replicas: vec![3, 1],
         adding: vec![3],
         removing: vec![1],
+        is_automatic_move: true,
+        intended_replicas: 3,
         ..PartitionRecord::default()
     };
     let change = PartitionChange {
         topic_id: id(),
         adding: Some(BrokerList { ids: vec![3] }),
         removing: Some(BrokerList::default()),
+        is_automatic_move: Some(false),
+        intended_replicas: Some(0),
         ..PartitionChange::default()
     };
     let topic_id_hex = "0a1209080706050403020111100f0e0d0c0b0a09";
     for (record, bytes) in [
-        (Record::Partition(partition), format!("001501{topic_id_hex}1a0203015201035a0101")),
-        (Record::PartitionChange(change), format!("001601{topic_id_hex}52030a01035a00")),
+        (Record::Partition(partition), format!("001501{topic_id_hex}1a0203015201035a010160016803")),
+        (Record::PartitionChange(change), format!("001601{topic_id_hex}52030a01035a0060006800")),
     ] {
         assert_eq!(hex(&record.encode()), bytes);
         assert_eq!(Record::decode(&record.encode()), Ok(record));

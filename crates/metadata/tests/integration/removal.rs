@@ -29,12 +29,20 @@ struct Cluster {
     directories: u128,
     /// The number of entries that changed the quorum membership.
     changes: usize,
+    /// The rack of each node as one letter. Further nodes have no rack.
+    racks: &'static str,
 }
 
 impl Cluster {
     /// Creates a cluster of `nodes` nodes, with node 1 as the initial controller.
     fn new(nodes: i32) -> Self {
-        let mut image = Image::clone(with_brokers(1, 1, false).pending_image());
+        Cluster::in_racks(nodes, "")
+    }
+
+    fn in_racks(nodes: i32, racks: &'static str) -> Self {
+        let mut founder = controller(1);
+        founder.handle(1, Request::RegisterBroker(register(1, 1, racks.get(..1).map(str::to_owned))));
+        let mut image = founder.pending_image().clone();
         let member = QuorumMember {
             member_id: 1,
             node_id: 1,
@@ -51,6 +59,7 @@ impl Cluster {
             down: BTreeMap::new(),
             directories: 1,
             changes: 0,
+            racks,
         };
         (2..=nodes).for_each(|id| cluster.add(id));
         cluster.settle();
@@ -68,6 +77,15 @@ impl Cluster {
 
     fn voters(&self) -> BTreeSet<i32> {
         self.role(QuorumMember::VOTER)
+    }
+
+    fn survives_rack_loss(&self) -> bool {
+        self.image().rack_losses().iter().all(|loss| loss.keeps_majority)
+    }
+
+    /// Makes the nodes that are down for one call of [`Cluster::settle`] count as lost.
+    fn replace_quickly(&mut self) {
+        self.handle(set_configs(ConfigResource::Broker(None), &[("broker.replacement.timeout.ms", Some("10000"))]));
     }
 
     fn has_majority(&self) -> bool {
@@ -133,8 +151,9 @@ impl Cluster {
     }
 
     fn register(&mut self, id: i32) {
+        let rack = self.racks.chars().nth(id as usize - 1).map(String::from);
         let request =
-            RegisterBroker { directory_id: Uuid::from_u128(self.up[&id]), ..register(id, self.now_ms.into(), None) };
+            RegisterBroker { directory_id: Uuid::from_u128(self.up[&id]), ..register(id, self.now_ms.into(), rack) };
         self.handle(Request::RegisterBroker(request));
     }
 
@@ -414,4 +433,73 @@ fn random_removals_never_break_the_quorum() {
         removed > 1_000 && changes > 10_000,
         "the random histories cover too few events: {removed} removals, {changes} membership changes"
     );
+}
+
+#[test]
+fn voters_are_spread_if_nodes_start_rack_by_rack() {
+    for (racks, voters) in [("aaabbbccc", 5), ("aabc", 3), ("aaabc", 3), ("aaaaabc", 3), ("aaabcb", 5), ("aaaaabcd", 5)]
+    {
+        let mut cluster = Cluster::in_racks(1, racks);
+        for id in 2..=racks.len() as i32 {
+            cluster.add(id);
+            cluster.settle();
+        }
+        assert_eq!((cluster.voters().len(), cluster.survives_rack_loss()), (voters, true), "{racks}");
+    }
+}
+
+#[test]
+fn lost_voter_is_replaced_in_its_rack_and_a_lost_rack_keeps_a_vote() {
+    let mut cluster = Cluster::in_racks(9, "aaabbbccc");
+    cluster.replace_quickly();
+    for id in 7..=9 {
+        cluster.stop(id);
+        cluster.settle();
+        assert_eq!(cluster.survives_rack_loss(), id < 9, "without node {id}");
+    }
+    assert_eq!(cluster.voters().iter().filter(|id| **id >= 7).count(), 1);
+    cluster.start(7);
+    cluster.settle();
+    assert!(cluster.survives_rack_loss());
+}
+
+#[test]
+fn voters_return_to_a_stable_spread_after_random_outages_and_drains() {
+    for seed in 0..200 {
+        let mut rng = Rng(seed);
+        let racks = *rng.pick(&["aabc", "aaabc", "aabbc", "aaabbc", "aaaabc", "aaabbbc", "aaabbcd"]);
+        let nodes = racks.len() as i32;
+        let mut cluster = Cluster::in_racks(nodes, racks);
+        cluster.replace_quickly();
+        for _ in 0..30 {
+            let id = 1 + rng.below(nodes as u64) as i32;
+            match rng.below(7) {
+                0 | 1 if cluster.up.len() > 1 && cluster.up.contains_key(&id) => cluster.stop(id),
+                _ if cluster.down.contains_key(&id) => cluster.start(id),
+                2 | 3 if cluster.has_majority() => cluster.drain(id, rng.one_in(2).then_some("true")),
+                _ => {}
+            }
+            if rng.one_in(2) {
+                let changes = cluster.changes;
+                cluster.settle();
+                assert!(cluster.changes - changes <= 10, "seed {seed}: the voters keep changing");
+            }
+        }
+        cluster.down.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| cluster.start(id));
+        (1..=nodes).for_each(|id| cluster.drain(id, None));
+        cluster.settle();
+        assert!(cluster.survives_rack_loss() && cluster.voters().len() % 2 == 1, "seed {seed}: {:?}", cluster.voters());
+    }
+}
+
+#[test]
+fn quorum_of_three_grows_while_the_only_node_of_a_rack_is_lost() {
+    let mut cluster = Cluster::in_racks(5, "aaabc");
+    cluster.replace_quickly();
+    cluster.stop(5);
+    cluster.settle();
+    assert_eq!(cluster.voters().len(), 5);
+    cluster.start(5);
+    cluster.settle();
+    assert_eq!(cluster.voters(), ids(&[1, 4, 5]));
 }

@@ -1,6 +1,7 @@
 //! Tests the reassignment of replicas away from brokers that are offline longer than `broker.replacement.timeout.ms`.
 
-use chronik_metadata::controller::{Controller, ControllerConfig};
+use chronik_metadata::availability::WithheldMoves;
+use chronik_metadata::controller::{AUDIT_TOPIC, AUDIT_TOPIC_ID, Controller, ControllerConfig};
 use chronik_metadata::request::*;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
 
@@ -17,12 +18,28 @@ fn cluster(brokers: i32, racks: bool, partitions: i32) -> Controller {
 
 /// Advances time while only the brokers in `up` send heartbeats.
 fn advance_time(controller: &mut Controller, from_ms: u64, to_ms: u64, up: &[i32]) {
-    for now_ms in (from_ms..to_ms).step_by(3_000).chain([to_ms]) {
+    advance_with_sizes(controller, from_ms, to_ms, up, 1);
+}
+
+/// Advances time like [`advance_time`], while each replica has a size of `replica_mb`.
+fn advance_with_sizes(controller: &mut Controller, from_ms: u64, to_ms: u64, up: &[i32], replica_mb: u64) {
+    for now_ms in (from_ms..to_ms).step_by(1_000).chain([to_ms]) {
         run_ticks(controller, now_ms);
-        for id in up {
-            send_heartbeat(controller, now_ms, heartbeat(*id)).expect("the broker is registered");
+        for id in up.iter().chain(&[1]) {
+            if send_heartbeat(controller, now_ms, heartbeat(*id)).expect("the broker is registered").wants_disk_report {
+                let report = disk_report(controller.pending_image(), BrokerId(*id), replica_mb * 1_000_000);
+                controller.handle(1, report);
+            }
         }
     }
+}
+
+fn fail_over(controller: &Controller) -> Controller {
+    Controller::new(2, LeaderEpoch(2), controller.pending_image().clone(), ControllerConfig::default())
+}
+
+fn survives_rack_loss(controller: &Controller) -> bool {
+    controller.pending_image().rack_losses().iter().all(|loss| loss.offline + loss.under_min_isr == 0)
 }
 
 /// Returns the target replicas of each partition.
@@ -52,7 +69,9 @@ fn offline_broker_is_replaced_after_the_timeout() {
         topic.partitions().iter().all(|partition| partition.has_replica_on(BrokerId(4)) == partition.is_reassigning())
     );
 
-    // The offline broker comes back before any new replica is in sync, so the reassignments away from it are canceled.
+    // The offline broker comes back before any new replica is in sync, so the reassignments away from it are canceled,
+    // even by a controller that did not start them.
+    let mut controller = fail_over(&controller);
     send_heartbeat(&mut controller, TIMEOUT_MS + 13_000, heartbeat(4)).expect("the broker is registered");
     advance_time(&mut controller, TIMEOUT_MS + 13_000, TIMEOUT_MS + 16_000, &[2, 3, 4]);
     assert_eq!(targets(&controller), before);
@@ -149,7 +168,7 @@ fn in_sync_replacement_is_kept_when_one_of_two_brokers_returns() {
     let response = controller.handle(1, Request::AlterPartition(joined)).response;
     assert_eq!(response, Response::AlterPartition(Ok(())));
     advance_time(&mut controller, TIMEOUT_MS + 13_000, TIMEOUT_MS + 16_000, &[2, 4, 5]);
-    assert_eq!(targets(&controller), [[1, 2, 4]]);
+    assert_eq!(targets(&controller), [[1, 4, 2]]);
     assert_eq!(
         controller
             .pending_image()
@@ -162,13 +181,11 @@ fn in_sync_replacement_is_kept_when_one_of_two_brokers_returns() {
     );
 }
 
-/// While no broker can take over the replicas of an offline broker, the controller retries only once a minute. A new
-/// broker triggers a retry immediately.
 #[test]
 fn new_broker_unblocks_pending_replacements() {
     let mut controller = cluster(2, false, 2);
     advance_time(&mut controller, 0, TIMEOUT_MS + 12_000, &[]);
-    assert_eq!(replicas_on(&controller, 2), 2);
+    assert_eq!((replicas_on(&controller, 2), controller.withheld_moves().no_broker), (2, 2));
     controller.handle(1, Request::RegisterBroker(register(3, 3, None)));
     send_heartbeat(&mut controller, TIMEOUT_MS + 13_000, heartbeat(3)).expect("the broker is registered");
     advance_time(&mut controller, TIMEOUT_MS + 14_000, TIMEOUT_MS + 17_000, &[3]);
@@ -184,4 +201,126 @@ fn replacement_keeps_replicas_in_different_racks() {
     for target in targets(&controller) {
         assert_ne!(target[0].0 % 3, target[1].0 % 3, "{target:?}");
     }
+}
+
+/// Each broker has 9 replicas, and would get 3 more.
+#[test]
+fn replacement_leaves_headroom_on_every_disk() {
+    for (replica_mb, withheld) in [(60, 0), (76, 3), (84, 6), (90, 9)] {
+        let mut controller = with_brokers(1, 4, false);
+        create_topic(&mut controller, new_topic("t", 12, 3));
+        advance_with_sizes(&mut controller, 0, TIMEOUT_MS + 20_000, &[2, 3], replica_mb);
+        assert_eq!(replicas_on(&controller, 4), withheld, "copies in progress count");
+        catch_up_replicas(&mut controller);
+        advance_with_sizes(&mut controller, TIMEOUT_MS + 21_000, TIMEOUT_MS + 30_000, &[2, 3], replica_mb);
+        assert_eq!(replicas_on(&controller, 4), withheld, "copies that finish between two reports count");
+        assert_eq!(controller.withheld_moves().disk_space, withheld as u64);
+        advance_time(&mut controller, TIMEOUT_MS + 30_000, TIMEOUT_MS + 35_000, &[2, 3]);
+        assert_eq!((replicas_on(&controller, 4), controller.withheld_moves()), (0, WithheldMoves::default()));
+    }
+}
+
+#[test]
+fn replacement_that_no_longer_fits_is_canceled() {
+    let mut controller = with_brokers(1, 4, false);
+    create_topic(&mut controller, new_topic("t", 12, 3));
+    let before = targets(&controller);
+    advance_with_sizes(&mut controller, 0, TIMEOUT_MS + 20_000, &[2, 3], 60);
+    assert_eq!(replicas_on(&controller, 4), 0);
+    let mut controller = fail_over(&controller);
+    advance_with_sizes(&mut controller, 0, 5_000, &[2, 3], 100);
+    assert_eq!(targets(&controller), before);
+}
+
+#[test]
+fn reassignment_by_an_operator_is_never_canceled() {
+    let mut controller = with_brokers(1, 3, false);
+    create_topic(&mut controller, NewTopic { assignments: vec![assignment(0, &[1, 3])], ..new_topic("t", -1, -1) });
+    advance_time(&mut controller, 0, TIMEOUT_MS + 12_000, &[2]);
+    let replicas = targets(&controller).pop();
+    let partitions = vec![Reassignment { topic: "t".to_owned(), partition: PartitionId(0), replicas }];
+    let request = AlterPartitionReassignments { partitions, allow_replication_factor_change: false };
+    controller.handle(1, Request::AlterPartitionReassignments(request));
+    advance_time(&mut controller, TIMEOUT_MS + 12_000, TIMEOUT_MS + 20_000, &[2, 3]);
+    assert_eq!(targets(&controller), [[1, 2]]);
+}
+
+#[test]
+fn outage_of_a_rack_has_no_lasting_effect_on_placement() {
+    let mut controller = with_brokers(1, 6, true);
+    create_topic(&mut controller, new_topic("t", 6, 3));
+    create_topic(&mut controller, new_topic("five", 6, 5));
+    let before = targets(&controller);
+    advance_time(&mut controller, 0, TIMEOUT_MS + 20_000, &[2, 4, 5]);
+    assert_eq!((targets(&controller), controller.withheld_moves().rack), (before, 6));
+    create_topic(&mut controller, new_topic("during", 6, 3));
+    let topic = controller.pending_image().topic("during").expect("the topic exists");
+    assert!(topic.partitions().iter().all(|partition| partition.isr().len() == 3));
+    assert!(!survives_rack_loss(&controller));
+    advance_time(&mut controller, TIMEOUT_MS + 20_000, TIMEOUT_MS + 30_000, &[2, 3, 4, 5, 6]);
+    catch_up_replicas(&mut controller);
+    assert!(survives_rack_loss(&controller));
+}
+
+#[test]
+fn topics_of_a_forming_cluster_get_their_replicas_and_racks_later() {
+    let config = ControllerConfig { expected_nodes: 3, ..ControllerConfig::default() };
+    let mut controller = Controller::new(1, LeaderEpoch(1), with_brokers(1, 1, true).pending_image().clone(), config);
+    let audit = NewTopic { topic_id: Some(AUDIT_TOPIC_ID), ..new_topic(AUDIT_TOPIC, 1, 1) };
+    let topics = vec![new_topic("t", 2, -1), new_topic("single", 1, 1), audit];
+    let defaults = TopicDefaults { num_partitions: 1, replication_factor: -1 };
+    controller.handle(1, Request::CreateTopics(CreateTopics { topics, validate_only: false, defaults }));
+    assert_eq!(controller.pending_image().partitions_awaiting_replicas(), 2);
+    for (id, rack) in (2..).zip(["b", "b", "a", "c"]) {
+        controller.handle(1, Request::RegisterBroker(register(id, id as u128, Some(rack.to_owned()))));
+        advance_time(&mut controller, id as u64 * 5_000, id as u64 * 5_000 + 5_000, &Vec::from_iter(2..=id));
+        catch_up_replicas(&mut controller);
+    }
+    let image = controller.pending_image();
+    assert_eq!(image.partitions_awaiting_replicas(), 0);
+    let losses: Vec<_> = image.rack_losses().iter().map(|loss| (loss.offline, loss.under_min_isr)).collect();
+    assert_eq!(losses, [(0, 0), (1, 0), (0, 0)], "only the topic with one replica depends on a rack");
+}
+
+#[test]
+fn replacement_leaves_space_for_logs_to_reach_their_retention_size() {
+    // The last limit exceeds the disks even without a replacement, so it predicts nothing.
+    for (retention_mb, withheld) in [(60, 0), (90, 9), (500, 0)] {
+        let mut controller = with_brokers(1, 4, false);
+        let configs = vec![("retention.bytes".to_owned(), (retention_mb * 1_000_000).to_string())];
+        create_topic(&mut controller, NewTopic { configs, ..new_topic("t", 12, 3) });
+        advance_with_sizes(&mut controller, 0, TIMEOUT_MS + 20_000, &[2, 3], 50);
+        assert_eq!(replicas_on(&controller, 4), withheld);
+    }
+}
+
+#[test]
+fn restart_of_the_receiving_broker_cancels_nothing() {
+    let mut controller = with_brokers(1, 4, false);
+    create_topic(&mut controller, new_topic("t", 12, 3));
+    advance_with_sizes(&mut controller, 0, TIMEOUT_MS + 20_000, &[2, 3], 60);
+    advance_with_sizes(&mut controller, TIMEOUT_MS + 20_000, TIMEOUT_MS + 40_000, &[2], 60);
+    assert_eq!(replicas_on(&controller, 4), 0);
+}
+
+#[test]
+fn unwritable_partition_gets_a_replica_in_any_rack_and_is_spread_again_later() {
+    let mut controller = with_brokers(1, 4, true);
+    create_topic(&mut controller, NewTopic { assignments: vec![assignment(0, &[1, 2, 3])], ..new_topic("t", -1, -1) });
+    advance_time(&mut controller, 0, TIMEOUT_MS + 20_000, &[4]);
+    catch_up_replicas(&mut controller);
+    assert_eq!(targets(&controller), [[1, 4, 3]]);
+    for from_ms in [TIMEOUT_MS + 20_000, TIMEOUT_MS + 25_000] {
+        advance_time(&mut controller, from_ms, from_ms + 5_000, &[2, 3, 4]);
+        catch_up_replicas(&mut controller);
+    }
+    assert_eq!(targets(&controller), [[1, 2, 3]]);
+}
+
+#[test]
+fn withheld_moves_are_counted_across_scans() {
+    let mut controller = cluster(2, false, 4_500);
+    controller.handle(1, set_configs(ConfigResource::Broker(None), &[("broker.replacement.timeout.ms", Some("0"))]));
+    advance_time(&mut controller, 0, 20_000, &[]);
+    assert_eq!(controller.withheld_moves().no_broker, 4_500);
 }

@@ -420,6 +420,26 @@ fn report_disks(controller: &mut Controller, states: [DiskState; 3]) -> Vec<i32>
 }
 
 #[test]
+fn full_disk_keeps_its_only_replicas_while_it_applies_metadata() {
+    let mut controller = cluster();
+    create_topic(&mut controller, NewTopic { assignments: vec![assignment(0, &[2])], ..new_topic("single", -1, -1) });
+    let metadata_offset = controller.pending_image().offset();
+    assert!(report_disks(&mut controller, [DiskState::Writable, DiskState::Full, DiskState::Writable]).is_empty());
+    catch_up_replicas(&mut controller);
+    let image = controller.pending_image();
+    assert_eq!(partition(image).isr(), [3, 1]);
+    assert_eq!(image.topic("single").expect("the topic exists").partitions()[0].leader, 2);
+    create_topic(&mut controller, new_topic("new", 6, 2));
+    assert_eq!(controller.pending_image().load(BrokerId(2)).replicas, 2, "the full disk gets no new replicas");
+
+    let stuck = |image: &Image| BrokerHeartbeat { disk: DiskState::Full, metadata_offset, ..heartbeat(2)(image) };
+    for (now_ms, expected) in [(2_000, false), (4_000, true)] {
+        send_heartbeat(&mut controller, now_ms, stuck).expect("the broker is registered");
+        assert_eq!(is_fenced(&controller, 2), expected);
+    }
+}
+
+#[test]
 fn low_disk_moves_leadership_and_full_disk_fences() {
     use DiskState::{Full, Low, Writable};
     let mut controller = cluster();

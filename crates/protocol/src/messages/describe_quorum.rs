@@ -8,6 +8,7 @@ message! {
     DescribeQuorumRequest in describe_quorum_request, versions 0..=2, flexible from 0;
     DescribeQuorumRequest {
         topics, with_topics: Vec<TopicData>;
+        include_redundancy, with_include_redundancy: bool, tag 0x4348;
     }
     TopicData {
         topic_name, with_topic_name: TopicName;
@@ -25,6 +26,7 @@ message! {
         error_message, with_error_message: Option<StrBytes> = empty(), versions [2..] ignorable;
         topics, with_topics: Vec<TopicData>;
         nodes, with_nodes: Vec<Node>, versions [2..];
+        redundancy, with_redundancy: Bytes, tag 0x4348;
     }
     TopicData {
         topic_name, with_topic_name: TopicName;

@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use chronik_metadata::controller::{Election, ElectionKind, FencingCause};
+use chronik_env::Env;
+use chronik_metadata::availability::WithheldMoves;
+use chronik_metadata::controller::{AUDIT_TOPIC_ID, Election, ElectionKind, FencingCause};
 use chronik_metadata::request::{ElectedLeader, LogSummary};
 use chronik_metadata::{Image, Record};
 use chronik_protocol::types::BrokerId;
@@ -28,8 +30,8 @@ pub(crate) fn report_changes(
     for record in records {
         let broker = match record {
             Record::RegisterBroker(broker) => broker,
-            // The controller's periodic checks remove replicas only from brokers that have been offline longer than
-            // `broker.replacement.timeout.ms`.
+            // The controller's periodic checks remove replicas from a fenced broker only if it has been offline longer
+            // than `broker.replacement.timeout.ms`.
             Record::PartitionChange(change) => {
                 let removing = change.removing.iter().flat_map(|removing| &removing.ids).copied().map(BrokerId);
                 let is_fenced = |node: &BrokerId| image.broker(*node).is_some_and(|broker| broker.fenced);
@@ -69,6 +71,34 @@ pub(crate) fn report_changes(
              brokers"
         );
         metrics.replaced_replicas.fetch_add(partitions, Ordering::Relaxed);
+    }
+}
+
+/// Publishes the number of withheld moves, and logs each reason when it begins to apply.
+pub(crate) fn report_withheld_moves(withheld: WithheldMoves, metrics: &QuorumMetrics) {
+    let before = std::mem::replace(&mut *metrics.withheld_moves.lock(), withheld);
+    for ((_, replicas, reason), (_, replicas_before, _)) in withheld.by_reason().into_iter().zip(before.by_reason()) {
+        if replicas > 0 && replicas_before == 0 {
+            tracing::warn!(replicas, "withholding automatic replica moves, because {reason}");
+        }
+    }
+}
+
+/// Logs the clients' topics that `records` create with fewer replicas than intended.
+pub(crate) fn report_missing_replicas(env: &Env, records: &[Record], image: &Image) {
+    for record in records {
+        if let Record::Partition(first) = record
+            && first.partition == 0
+            && first.replicas.len() < first.intended_replicas as usize
+            && let Some(topic) = image.topic_by_id(first.topic_id.uuid()).filter(|topic| topic.id != AUDIT_TOPIC_ID)
+            && env.log_limiter.admit(()).is_some()
+        {
+            tracing::warn!(
+                topic = topic.name(),
+                replicas = first.replicas.len(),
+                "created a topic with fewer than the default of 3 replicas; it gets more when brokers become available"
+            );
+        }
     }
 }
 

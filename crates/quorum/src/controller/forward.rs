@@ -162,10 +162,24 @@ impl ControllerHandle {
 
 #[cfg(test)]
 mod tests {
-    use chronik_metadata::request::{HeartbeatResponse, UnreachableBroker};
+    use chronik_metadata::request::{HeartbeatResponse, ReportDiskSpace, UnreachableBroker};
     use chronik_protocol::types::BrokerId;
 
     use super::*;
+
+    #[test]
+    fn disk_reports_and_withheld_moves_have_a_pinned_encoding() {
+        let bytes = b"\x89\xa9broker_id\x01\xacbroker_epoch\x02\xafmetadata_offset\x03\xabtotal_bytes\x04\
+            \xacusable_bytes\x05\xa9log_bytes\x06\xacgrowth_bytes\x00\
+            \xa7leading\x91\x94\xc4\x100123456789abcdef\x07\x08\x09\xa7lagging\x90";
+        let report: ReportDiskSpace = decode(bytes).expect("the report is valid");
+        assert_eq!((report.leading[0].2, &encode(&report)[..]), (8, &bytes[..]));
+
+        let bytes = b"\x87\xa9member_id\x01\xa7node_id\x02\xa7log_end\x03\xaccaught_up_ms\x04\xa7applied\xc0\
+            \xabfingerprint\xc0\xa8withheld\x83\xa9no_broker\x05\xa4rack\x06\xaadisk_space\x07";
+        let member: crate::MemberState = decode(bytes).expect("the state is valid");
+        assert_eq!(encode(&member), bytes[..]);
+    }
 
     #[test]
     fn heartbeats_have_a_pinned_encoding() {
@@ -176,7 +190,8 @@ mod tests {
         assert_eq!(heartbeat.unreachable_brokers, [UnreachableBroker { id: BrokerId(6), is_resolved: true }]);
         assert_eq!(encode(&heartbeat), request[..]);
 
-        let bytes = b"\x86\xacis_caught_up\xc3\xa9is_fenced\xc2\xb0should_shut_down\xc2\xacdiffers_from\xc0\
+        let bytes = b"\x88\xacis_caught_up\xc3\xb1wants_disk_report\xc3\xafnext_controller\x02\
+            \xa9is_fenced\xc2\xb0should_shut_down\xc2\xacdiffers_from\xc0\
             \xb2is_fenced_for_disk\xc2\xaeis_unreachable\xc3";
         let response: HeartbeatResponse = decode(bytes).expect("the response is valid");
         assert!(response.is_unreachable);

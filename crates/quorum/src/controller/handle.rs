@@ -7,6 +7,7 @@ use std::time::Duration;
 use chronik_coordinator::transaction::TransactionSettings;
 use chronik_metadata::Image;
 use chronik_metadata::arrival::Arrival;
+use chronik_metadata::availability::WithheldMoves;
 use chronik_metadata::cluster_time::{ClockReport, ClusterTime};
 use chronik_metadata::controller::ControllerConfig;
 use chronik_metadata::error::{
@@ -21,9 +22,9 @@ use chronik_metadata::request::{
     BrokerHeartbeat, ChangeDelegationToken, ChangeLogStart, CommitOffsets, CreateAcls, CreateDelegationToken,
     CreatePartitions, CreatePartitionsResult, CreateTopicResult, CreateTopics, DeleteAcls, DeleteOffsets,
     DeleteTopicResult, DeleteTopics, ElectLeaders, ElectedLeader, HeartbeatResponse, JoinQuorum, JoinedQuorum,
-    ProducerIdBlock, RaiseLeaderEpochs, RegisterBroker, RegisteredBroker, RemoveGroups, ReportCompaction, ReportLogs,
-    Request, Response, SetConfigs, SetConfigsResult, StoreConsumerGroup, StoreGroup, TransactionResult, Transactions,
-    UnregisterBroker, UpdateFeatures,
+    ProducerIdBlock, RaiseLeaderEpochs, RegisterBroker, RegisteredBroker, RemoveGroups, ReportCompaction,
+    ReportDiskSpace, ReportLogs, Request, Response, SetConfigs, SetConfigsResult, StoreConsumerGroup, StoreGroup,
+    TransactionResult, Transactions, UnregisterBroker, UpdateFeatures,
 };
 use chronik_metadata::timeline::Timeline;
 use chronik_protocol::error::ErrorCode;
@@ -186,6 +187,8 @@ pub struct MemberState {
     pub applied: Option<Offset>,
     /// The offset and hash of the metadata image that the broker reported in its last heartbeat, if any.
     pub fingerprint: Option<Fingerprint>,
+    /// The automatic reassignments that the member is withholding, if it is the active controller.
+    pub withheld: Option<WithheldMoves>,
 }
 
 pub(crate) type Reply = oneshot::Sender<Result<Response, SubmitError>>;
@@ -464,6 +467,8 @@ typed! {
     store_group(StoreGroup) -> Result<(), GroupError>;
     /// Reports the compaction progress of a broker's replicas; see [`ReportCompaction`].
     report_compaction(ReportCompaction) -> Result<(), LimitError>;
+    /// Reports the disk usage of a broker; see [`ReportDiskSpace`].
+    report_disk_space(ReportDiskSpace) -> ();
     /// Persists changes to a consumer group (KIP-848); see [`StoreConsumerGroup`].
     store_consumer_group(StoreConsumerGroup) -> Result<(), GroupError>;
     /// Commits a group's offsets; see [`CommitOffsets`].

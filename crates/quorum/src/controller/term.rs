@@ -186,6 +186,7 @@ impl ActiveController {
         if let (true, Response::ElectLeaders(elected)) = (is_unclean, &response) {
             brokers::report_unclean_elections(elected, self.controller.pending_image(), self.log.metrics());
         }
+        brokers::report_missing_replicas(&self.env, &records, self.controller.pending_image());
         if self.controller.has_pending_work() {
             self.next_tick_ms = Some(self.env.clock.monotonic_ms());
         }
@@ -260,6 +261,7 @@ impl ActiveController {
                 caught_up_ms: progress.map_or(-1, |status| status.caught_up_ms),
                 applied,
                 fingerprint: heartbeat.and_then(|heartbeat| heartbeat.fingerprint),
+                withheld: (image.controller() == Some(node_id)).then(|| self.controller.withheld_moves()),
             }
         };
         image.quorum().map(state).collect()
@@ -284,6 +286,7 @@ impl ActiveController {
         self.controller.set_wall_clock(if self.env.clock.is_synchronized() { self.env.clock.wall_ms() } else { 0 });
         let TickResult { records, next_ms, elections } = self.controller.tick(now_ms);
         brokers::report_elections(&elections, self.controller.pending_image(), self.log.metrics());
+        brokers::report_withheld_moves(self.controller.withheld_moves(), self.log.metrics());
         let cause = |broker| self.controller.fencing_cause(broker, now_ms);
         brokers::report_changes(&records, &image, cause, self.log.metrics());
         let records = if records.is_empty() { self.run_transaction_timers() } else { records };

@@ -281,7 +281,7 @@ fn injected_violations() -> Vec<(&'static str, Vec<String>)> {
         ("M9", check_appended(vec![vec![change(|c| c.isr = brokers(&[1]))]])),
         ("M9", check_appended(vec![vec![change(|c| c.replicas = brokers(&[2]))]])),
         ("M10", check_stale_response(&Response::RegisterBroker(Ok(RegisteredBroker { broker_epoch: 5 }))).err().into_iter().collect()),
-        ("M10", vec![stale_heartbeat_violation(&HeartbeatResponse { is_caught_up: true, is_fenced: false, should_shut_down: false, majority_fingerprint: None, is_fenced_for_disk: false, is_unreachable: false })]),
+        ("M10", vec![stale_heartbeat_violation(&HeartbeatResponse { is_caught_up: true, wants_disk_report: false, next_controller: None, is_fenced: false, should_shut_down: false, majority_fingerprint: None, is_fenced_for_disk: false, is_unreachable: false })]),
         ("M11", check_voter_changes(&[(1, &[1]), (1, &[2]), (1, &[3]), (1, &[4, 5])])),
         ("M11", check_voter_changes(&[(1, &[1]), (1, &[2]), (2, &[3])])),
         ("M12", check_appended(vec![vec![remove(), topic(2)]])),

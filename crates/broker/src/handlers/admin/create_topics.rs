@@ -47,7 +47,7 @@ async fn handle(cx: &Context<'_>, request: CreateTopicsRequest) -> CreateTopicsR
     let mut results: Vec<CreatableTopicResult> = Vec::with_capacity(request.topics.len());
     let mut topics = Vec::with_capacity(request.topics.len());
     let image = cx.broker.controller.image();
-    let defaults = cx.broker.settings.topic_defaults(&image);
+    let defaults = cx.broker.settings.topic_defaults();
     for topic in &request.topics {
         match validate(cx, topic) {
             Ok(topic)

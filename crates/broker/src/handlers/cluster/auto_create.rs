@@ -33,7 +33,7 @@ impl AutoCreator {
         }
         let topic =
             NewTopic { name: name.to_owned(), num_partitions: -1, replication_factor: -1, ..NewTopic::default() };
-        let defaults = cx.broker.settings.topic_defaults(&cx.broker.controller.image());
+        let defaults = cx.broker.settings.topic_defaults();
         // The topic is not created if it is internal or the quota is exceeded. Nor is it created if this broker has set
         // aside data of a topic with this name (in `stray/`), which should be restored instead. Clients of every
         // version retry on `UNKNOWN_TOPIC_OR_PARTITION`, and the quota may allow the creation by then.

@@ -1,6 +1,7 @@
 //! Handler for DescribeQuorum (55), which reports the leader, voters and observers of the metadata log. See KIP-595,
 //! KIP-836 and KIP-853.
 
+use chronik_metadata::availability::Redundancy;
 use chronik_metadata::record::QuorumMember;
 use chronik_protocol::Uuid;
 use chronik_protocol::error::ErrorCode;
@@ -24,7 +25,7 @@ define_api! {
     DescribeQuorumRequest => async handle;
     handled_by: Controller, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
     permission: "DESCRIBE on the cluster", guard: cluster_acl!(Describe, with_error_message),
-    cost: |_, _| cost::PROPORTIONAL, audit: None,
+    cost: |request, _| if request.include_redundancy { cost::UNBOUNDED } else { cost::PROPORTIONAL }, audit: None,
 }
 
 async fn handle(cx: &Context<'_>, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
@@ -47,7 +48,25 @@ async fn handle(cx: &Context<'_>, request: DescribeQuorumRequest) -> DescribeQuo
         TopicData::default().with_partitions(partitions.collect()).with_topic_name(topic.topic_name)
     });
     let nodes = if cx.version() >= FIRST_WITH_DIRECTORIES { nodes(cx) } else { Vec::new() };
-    DescribeQuorumResponse::default().with_error_message(None).with_topics(topics.collect()).with_nodes(nodes)
+    let mut response =
+        DescribeQuorumResponse::default().with_error_message(None).with_topics(topics.collect()).with_nodes(nodes);
+    if request.include_redundancy
+        && let Some(report) = redundancy(cx).await
+    {
+        response.redundancy = report.to_bytes().into();
+    }
+    response
+}
+
+/// Returns the report for `chronik cluster status`, or `None` if no controller responds.
+async fn redundancy(cx: &Context<'_>) -> Option<Redundancy> {
+    let members = cx.broker.controller.members().await.ok()?;
+    let image = cx.broker.controller.image();
+    Some(Redundancy {
+        racks: image.rack_losses(),
+        withheld: members.iter().find_map(|member| member.withheld).unwrap_or_default(),
+        partitions_awaiting_replicas: image.partitions_awaiting_replicas(),
+    })
 }
 
 /// Describes the metadata log partition. Replica progress comes from the quorum leader.

@@ -120,6 +120,44 @@ pub fn report_logs(controller: &mut Controller, now_ms: u64, broker_id: impl Int
     run_ticks(controller, now_ms);
 }
 
+/// Returns a broker's report for a disk of 1 GB, on which each in-sync replica has `replica_bytes`.
+pub fn disk_report(image: &Image, broker_id: BrokerId, replica_bytes: u64) -> Request {
+    const TOTAL_BYTES: u64 = 1_000_000_000;
+    let log_bytes = replica_bytes * image.partitions().filter(|(_, p)| p.isr().contains(&broker_id)).count() as u64;
+    let limit = image.topic_configs("t").get("retention.bytes").and_then(|bytes| bytes.parse().ok()).unwrap_or(0);
+    let leading = image.partitions().filter(|(_, p)| p.leader == broker_id && p.may_be_copied());
+    let lagging = image.partitions().filter(|(_, p)| p.has_replica_on(broker_id) && !p.isr().contains(&broker_id));
+    Request::ReportDiskSpace(ReportDiskSpace {
+        broker_id,
+        broker_epoch: image.broker(broker_id).map_or(-1, |broker| broker.epoch),
+        metadata_offset: image.offset(),
+        total_bytes: TOTAL_BYTES,
+        usable_bytes: TOTAL_BYTES.saturating_sub(log_bytes),
+        log_bytes,
+        growth_bytes: (limit * image.load(broker_id).replicas).saturating_sub(log_bytes),
+        leading: leading.map(|(key, _)| (key.topic_id, key.index, replica_bytes, limit)).collect(),
+        lagging: lagging.map(|(key, _)| (key.topic_id, key.index, 0, limit)).collect(),
+    })
+}
+
+/// Lets every leader ask to add its unfenced replicas to the ISR.
+pub fn catch_up_replicas(controller: &mut Controller) {
+    let image = controller.pending_image().clone();
+    let is_unfenced = |id: &&BrokerId| image.broker(**id).is_some_and(|broker| !broker.fenced);
+    for (key, partition) in image.partitions() {
+        let request = AlterPartition {
+            broker_id: partition.leader,
+            broker_epoch: image.broker(partition.leader).map_or(-1, |broker| broker.epoch),
+            topic_id: key.topic_id,
+            partition: key.index,
+            leader_epoch: partition.leader_epoch,
+            partition_epoch: partition.partition_epoch,
+            isr: partition.replicas().iter().filter(is_unfenced).map(|id| (*id, -1)).collect(),
+        };
+        controller.handle(1, Request::AlterPartition(request));
+    }
+}
+
 pub fn register(broker_id: impl Into<BrokerId>, incarnation: u128, rack: Option<String>) -> RegisterBroker {
     let broker_id = broker_id.into();
     let endpoint =
