@@ -14,6 +14,7 @@ use chronik_protocol::rng::Rng;
 use chronik_protocol::types::Offset;
 
 use crate::checks::groups::SESSION_TIMEOUT_MS;
+use crate::clients::placement::PARTITION_BYTES;
 use crate::cluster::{self, PORT};
 use crate::damage::Damage;
 use crate::faults::{Fault, Outage, ScheduledFault};
@@ -192,6 +193,15 @@ pub enum Drill {
     UnreachableLeader(Link),
     /// The replicas of a partition are shut down in turn. The last one receives writes, and then loses its disk.
     LastReplicaLost,
+    /// All nodes of one rack crash. Writes must resume.
+    RackLost,
+    /// A node stays down for longer than `broker.replacement.timeout.ms`. Its replacement must fill no disk.
+    NodeLost {
+        /// The node that crashes.
+        node: usize,
+        /// The free space above `log.dirs.min.free.bytes` on each other disk.
+        spare_bytes: u64,
+    },
 }
 
 /// A last fault, which follows the random ones.
@@ -226,6 +236,8 @@ pub struct Plan {
     pub nodes: usize,
     /// The number of nodes that form the cluster. The other nodes join during the faults.
     pub founders: usize,
+    /// The rack of each node as one letter, or an empty string if the nodes have no racks.
+    pub racks: &'static str,
     /// The replication factor of the topics whose records are checked.
     pub replication_factor: usize,
     /// The smallest replication factor to which a partition is reassigned.
@@ -363,12 +375,17 @@ impl Plan {
             3 | 4 => Some(Drill::UnreachableLeader(*rng.pick(&[Link::Blocked, Link::Rejected]))),
             _ => None,
         };
+        // Some layouts have only three voters, which do not tolerate the two bad nodes of five replicas.
+        let racks = if replication_factor == 3 { choose_racks(seed, nodes) } else { "" };
+        let can_lose_nodes = nodes > replication_factor && leaving_node.is_none() && !loses_data;
+        let drill = drill.or_else(|| can_lose_nodes.then(|| placement_drill(seed, nodes, racks)));
         Plan {
             seed,
             has_default_settings,
             time_scale,
             nodes,
             founders,
+            racks,
             replication_factor,
             min_replicas: if needs_replicas { replication_factor } else { min_replicas },
             bad_nodes,
@@ -580,6 +597,23 @@ impl Plan {
             false => *rng.pick(&CrashMode::POWER_LOSS),
         }
     }
+}
+
+/// Returns [`Plan::racks`]. The nodes are numbered rack by rack, so the founders are often in one rack.
+fn choose_racks(seed: u64, nodes: usize) -> &'static str {
+    let layouts = ["abc", "aabc", "aaabc", "aabbc", "aaabbc", "aaaabc", "aaabbbc", "aaabbcc", "aaabbcd"];
+    let fitting: Vec<_> = layouts.into_iter().filter(|layout| layout.len() == nodes).chain([""]).collect();
+    fitting[Rng(seed.rotate_left(16)).below(fitting.len() as u64) as usize]
+}
+
+/// Returns a drill that loses a rack or a node. The other disks have space for none, some or all of a node's replicas.
+fn placement_drill(seed: u64, nodes: usize, racks: &str) -> Drill {
+    let rng = &mut Rng(seed.rotate_left(32));
+    if !racks.is_empty() && !rng.one_in(3) {
+        return Drill::RackLost;
+    }
+    let spare_bytes = *rng.pick(&[PARTITION_BYTES * 3 / 4, PARTITION_BYTES * 6, 1 << 30]);
+    Drill::NodeLost { node: rng.below(nodes as u64) as usize, spare_bytes }
 }
 
 /// Returns each item with a probability of one in `one_in`.

@@ -4,6 +4,7 @@
 //! Finally, clients compare what the cluster stores with what it has acknowledged.
 
 mod drills;
+mod placement_drills;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
@@ -75,8 +76,11 @@ pub fn run(plan: &Plan) -> SimulationResult {
     };
     let disks = (0..plan.nodes).map(|_| SimDisk::new(rng.next_u64())).collect();
     let seeds = Random::from_seed(rng.next_u64());
-    let cluster =
+    let mut cluster =
         Cluster::new(options, disks, Rc::new(move |machine, disk| sim_env::env(machine, disk, seeds.next_u64())));
+    for (node, rack) in plan.racks.chars().enumerate() {
+        cluster.set_node_settings(node, &[("broker.rack", &rack.to_string())]);
+    }
     cluster.trace().note(format_args!("{plan:?}"));
     let saboteur = Saboteur::new(plan, Rng(rng.next_u64()));
     let faults = FaultDriver::new(plan, plan.schedule(&mut rng), saboteur, rng);

@@ -11,6 +11,7 @@ pub mod garbage;
 pub mod members;
 pub mod offsets;
 pub mod pipelining;
+pub mod placement;
 pub mod reassignments;
 pub mod records;
 pub mod recreated_topics;

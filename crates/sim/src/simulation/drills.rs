@@ -39,6 +39,8 @@ impl Simulation<'_> {
             Drill::Interruption => self.interrupt_leader()?,
             Drill::UnreachableLeader(link) => self.block_leader(link)?,
             Drill::LastReplicaLost => self.lose_last_replica()?,
+            Drill::RackLost => self.lose_rack()?,
+            Drill::NodeLost { node, spare_bytes } => self.lose_node(node, spare_bytes)?,
         }
         self.set_faults(Vec::new())?;
         self.cluster.network().retransmit_now();

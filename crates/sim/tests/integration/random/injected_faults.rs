@@ -45,6 +45,8 @@ fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
         Fault::ReplaySkipped => (plan.nodes == 1 && plan.kinds.contains(&FaultKind::PowerLoss), &["D"]),
         Fault::RevocationSkipped => (plan.nodes == 1 && has(Workload::RecreatedTopic), &["D"]),
         Fault::NoMetadataReserve => (plan.finale == Some(Finale::AllDisksFull), &["L3"]),
+        Fault::VotersIgnoreRacks => (plan.drill == Some(Drill::RackLost), &["A1"]),
+        Fault::ReplacementIgnoresDiskSpace => (matches!(plan.drill, Some(Drill::NodeLost { .. })), &["A2"]),
         Fault::LocalClockTrusted => (plan.nodes > 2 && plan.kinds.contains(&FaultKind::WrongClock), &["D", "G1"]),
         Fault::LateEndTxnAccepted | Fault::StaleMarkerAccepted => (has(Workload::Transactions), &["T"]),
         Fault::StaleCoordinatorAccepted => (plan.pauses_coordinators(), &["T"]),
