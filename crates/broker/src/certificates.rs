@@ -142,8 +142,10 @@ impl TlsListeners {
             // One bad store must not hold back the other, which may revoke a certificate. Two stores that changed
             // together may also be acceptable one after the other.
             let [_, keystore, everything] = [Reload::Truststore, Reload::Keystore, Reload::Everything].map(install);
-            vetoes.extend((each.connects_nodes && keystore.is_err()).then_some(each));
-            rejections.extend(everything.err().map(|reason| (each.listener.name.clone(), reason.to_string())));
+            if let Err(reason) = everything {
+                vetoes.extend((each.connects_nodes && keystore.is_err()).then_some(each));
+                rejections.insert(each.listener.name.clone(), reason.to_string());
+            }
         }
 
         let previous = std::mem::replace(&mut *self.rejections.lock(), rejections.clone());

@@ -81,7 +81,8 @@ class Certificate:
 
     def keystore(self, password: str) -> bytes:
         SECRETS[self.key.private_numbers().private_value.to_bytes(32, "big")] = "a node's private key"
-        encryption = serialization.BestAvailableEncryption(password.encode())
+        # The default of 20,000 rounds is slow in a test build.
+        encryption = serialization.PrivateFormat.PKCS12.encryption_builder().kdf_rounds(100).build(password.encode())
         return pkcs12.serialize_key_and_certificates(b"node", self.key, self.signed, None, encryption)
 
     def crl_for(self, issued: "Certificate") -> bytes:
