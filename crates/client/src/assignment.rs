@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf, Bytes};
 use chronik_protocol::messages::consumer_protocol_assignment::TopicPartition as AssignedTopic;
 use chronik_protocol::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
+use chronik_protocol::types::MAX_TOPIC_NAME;
 use chronik_protocol::{Decodable, Encodable, Writer};
 
 use crate::fetch::TopicPartition;
@@ -60,6 +61,10 @@ pub(crate) fn decode_assignment(mut bytes: Bytes) -> Option<Vec<TopicPartition>>
     }
     let version = read_version(&mut bytes)?;
     let assignment = ConsumerProtocolAssignment::decode(&mut bytes, version.min(3)).ok()?;
+    // A group's leader chooses the names, and each one is copied for all of its partitions.
+    if assignment.assigned_partitions.iter().any(|each| each.topic.len() > MAX_TOPIC_NAME) {
+        return None;
+    }
     let topics = assignment.assigned_partitions.into_iter();
     Some(topics.flat_map(|t| t.partitions.into_iter().map(move |p| (t.topic.to_string(), p))).collect())
 }
@@ -111,6 +116,13 @@ mod tests {
         assert_eq!(decode_assignment(encode_assignment(&partitions)).as_deref(), Some(&partitions[..]));
         assert_eq!(decode_assignment(Bytes::new()), Some(Vec::new()));
         assert_eq!(decode_assignment(Bytes::from_static(&[0])), None);
+    }
+
+    #[test]
+    fn assignment_with_an_overlong_topic_name_is_invalid() {
+        let decode = |length| decode_assignment(encode_assignment(&[("a".repeat(length), 0)]));
+        assert!(decode(MAX_TOPIC_NAME).is_some());
+        assert_eq!(decode(MAX_TOPIC_NAME + 1), None);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Computes a consumer group's lag and the target offsets of a reset.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use chronik_client::{
     ApiError, Client, ClientError, CommittedOffset, GroupDescription, Isolation, MemberDescription, OffsetSpec,
@@ -21,7 +22,7 @@ pub struct PartitionProgress {
     /// The high watermark, or the reason why the leader did not report it.
     pub end: Result<i64, ApiError>,
     /// The member that the partition is assigned to, if any.
-    pub member: Option<MemberDescription>,
+    pub member: Option<Arc<MemberDescription>>,
 }
 
 impl PartitionProgress {
@@ -41,14 +42,14 @@ pub async fn group_progress(
     client: &mut Client,
     group: &GroupDescription,
 ) -> Result<Vec<PartitionProgress>, ClientError> {
-    let mut partitions: BTreeMap<(String, i32), (Option<CommittedOffset>, Option<MemberDescription>)> = BTreeMap::new();
+    let mut partitions: BTreeMap<(String, i32), (Option<CommittedOffset>, _)> = BTreeMap::new();
     for committed in client.committed_offsets(&group.group, None).await? {
         let tp = (committed.topic.clone(), committed.partition);
         partitions.entry(tp).or_default().0 = Some(committed);
     }
-    for member in &group.members {
+    for member in group.members.iter().cloned().map(Arc::new) {
         for tp in &member.assignment {
-            partitions.entry(tp.clone()).or_default().1 = Some(member.clone());
+            partitions.entry(tp.clone()).or_default().1 = Some(Arc::clone(&member));
         }
     }
     let partition_ids: Vec<(String, i32)> = partitions.keys().cloned().collect();
