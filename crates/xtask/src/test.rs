@@ -37,7 +37,7 @@ const EXTRA_STEPS: &[Step] = &[
     Step::new("guides", &|| suite("guides", IN_PARALLEL)).after("build"),
     Step::new("security", &|| suite("security", &[])).after("build"),
     Step::new("api", &|| suite("api", &["--numprocesses=3", "--dist=loadfile"])).after("build"),
-    Step::new("chaos", &|| suite("chaos", &[])).after("build"),
+    Step::new("chaos", &|| suite("chaos", IN_PARALLEL)).after("build"),
     Step::new("bank", &|| suite("bank", &[])).after("build"),
     Step::new("kill", &|| suite("kill", &[])).after("build"),
     Step::new("deploy", &|| suite("deploy", IN_PARALLEL)).after("build"),
