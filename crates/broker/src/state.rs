@@ -128,8 +128,11 @@ impl BrokerState {
 
     /// Returns whether heartbeats have gone unanswered for so long that the broker should ask the other nodes whether
     /// it is isolated. Raft messages do not count as contact, because a link can fail in one direction only.
-    pub(crate) fn needs_isolation_check(&self, now_ms: u64) -> bool {
-        has_timed_out(self.unanswered_since_ms, now_ms)
+    ///
+    /// Until its session can have expired, the broker's clients have no other leader to go to.
+    pub(crate) fn needs_isolation_check(&self, now_ms: u64, session_timeout_ms: u64) -> bool {
+        let timeout_ms = session_timeout_ms.max(ISOLATION_TIMEOUT_MS);
+        self.unanswered_since_ms.is_some_and(|since_ms| now_ms >= since_ms + timeout_ms)
     }
 
     /// Returns the reason why clients should use another broker, or `None` if this one is ready.
@@ -206,12 +209,13 @@ mod tests {
         for sent_ms in [1_000, 3_000] {
             assert!(!state.apply(Event::HeartbeatUnanswered { sent_ms }), "subscribers must not be woken");
         }
-        assert_eq!([3_999, 4_000].map(|now_ms| state.needs_isolation_check(now_ms)), [false, true]);
+        assert_eq!([3_999, 4_000].map(|now_ms| state.needs_isolation_check(now_ms, 1_500)), [false, true]);
+        assert_eq!([9_999, 10_000].map(|now_ms| state.needs_isolation_check(now_ms, 9_000)), [false, true]);
         assert!(state.apply(Event::IsolationChecked { is_isolated: true }));
         assert_eq!(state.unready_reason(), Some("isolated from the rest of the cluster"));
         state.apply(answered(9_000, false, false));
         assert!(!state.apply(Event::IsolationChecked { is_isolated: true }), "a late result must be ignored");
-        assert_eq!((state.unready_reason(), state.needs_isolation_check(20_000)), (None, false));
+        assert_eq!((state.unready_reason(), state.needs_isolation_check(20_000, 9_000)), (None, false));
     }
 
     #[test]

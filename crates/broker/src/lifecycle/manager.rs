@@ -198,9 +198,10 @@ impl BrokerLifecycle {
     /// Raises a fatal error if the node was removed from the cluster, because it would otherwise wait for a controller
     /// forever.
     async fn watch_for_isolation(&self) {
+        let session_timeout_ms = self.node.session_timeout.as_millis() as u64;
         loop {
             sleep(CONTACT_CHECK_INTERVAL).await;
-            if !self.state.get().needs_isolation_check(self.env.clock.monotonic_ms()) {
+            if !self.state.get().needs_isolation_check(self.env.clock.monotonic_ms(), session_timeout_ms) {
                 continue;
             }
             let controller = self.controller.log().leader().controller;

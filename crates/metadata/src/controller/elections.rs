@@ -76,7 +76,9 @@ impl EntryBuilder<'_> {
     fn handover_isr(&self, topic: &Topic, partition: &Partition) -> Option<Vec<BrokerId>> {
         let min_isr = self.min_isr_of(topic, partition);
         let leader = partition.leader;
-        if self.elect_leader(leader, partition.replicas(), partition.isr(), min_isr) == leader {
+        if self.reachability.is_silent(leader)
+            || self.elect_leader(leader, partition.replicas(), partition.isr(), min_isr) == leader
+        {
             return None;
         }
         // An unreachable leader may also be unable to fetch, and writes must not wait for it. It rejoins if it can.

@@ -57,6 +57,7 @@ impl EntryBuilder<'_> {
             |id| self.reachability.can_take_over(id, partition.replicas(), self.min_isr_of(topic, partition));
         match partition.replicas().first().copied() {
             Some(first) if first == partition.leader => Err(ElectLeaderError::NotNeeded),
+            Some(_) if self.reachability.is_silent(partition.leader) => Err(ElectLeaderError::NotAvailable),
             Some(first) if self.should_avoid_leading(first) || !can_take_over(first) => {
                 Err(ElectLeaderError::NotAvailable)
             }

@@ -60,6 +60,12 @@ impl Reachability {
         !self.broken.is_empty()
     }
 
+    /// Returns whether `broker` does not respond but still has its session. Taking a leadership from it would discard
+    /// the `acks=1` records that it is accepting.
+    pub fn is_silent(&self, broker: BrokerId) -> bool {
+        self.silent.contains(&broker)
+    }
+
     /// Returns whether too few of `replicas` have been able to connect to `leader` for the session timeout.
     pub fn must_hand_over(&self, leader: BrokerId, replicas: &[BrokerId], min_isr: usize) -> bool {
         self.lacks_followers(leader, replicas, min_isr, |link| link.is_lasting)
@@ -67,7 +73,7 @@ impl Reachability {
 
     /// Returns whether `candidate` responds, and enough of `replicas` could follow it now.
     pub fn can_take_over(&self, candidate: BrokerId, replicas: &[BrokerId], min_isr: usize) -> bool {
-        !self.silent.contains(&candidate) && !self.lacks_followers(candidate, replicas, min_isr, |_| true)
+        !self.is_silent(candidate) && !self.lacks_followers(candidate, replicas, min_isr, |_| true)
     }
 
     /// Returns whether the broken links that `counts` accepts, and not offline replicas alone, would leave `leader`

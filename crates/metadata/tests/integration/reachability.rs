@@ -126,6 +126,19 @@ fn unreachable_leader_is_replaced_until_it_is_reachable() {
 }
 
 #[test]
+fn preferred_election_waits_for_a_silent_leader() {
+    let mut cluster = Fixture::new(&[2, 3, 4]);
+    cluster.run(SESSION_MS + 1_000, TO_LEADER);
+    cluster.set_isr(&[2, 3, 4]);
+    cluster.absent = vec![silent(3)];
+    cluster.run(1_000, &[]);
+    assert_eq!(cluster.elect_preferred(), 3);
+    cluster.absent.clear();
+    cluster.run(1_000, &[]);
+    assert_eq!(cluster.elect_preferred(), 2);
+}
+
+#[test]
 fn leader_stays_unless_another_would_have_more_followers() {
     let all_links: Vec<_> = (1..=4).flat_map(|from| (1..=4).map(move |to| (from, to))).collect();
     for (replicas, broken) in [(&[2, 3, 4][..], &[(3, 2), (3, 4)][..]), (&[2, 3], &[(3, 2)]), (&[2, 3, 4], &all_links)]
