@@ -49,7 +49,15 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let end = [&b"\x03\x03t-0"[..], &2_i64.to_be_bytes(), &2_i64.to_be_bytes()].concat();
     let with_end = |kind: u8| [&[kind + 4 * end.len() as u8], &entry[..], &end].concat();
     let revoked = [&[1], &entry[..], b"\x02\x03t-0"].concat();
-    vec![with_end(1), with_end(2), revoked, [&[3][..], &[0; 88], &end].concat(), [vec![0], frame(0, 0, &[])].concat()]
+    let replaces_first = [&with_end(1)[..14], &[0; 4], &with_end(1)[18..]].concat();
+    vec![
+        with_end(1),
+        with_end(2),
+        revoked,
+        replaces_first,
+        [&[3][..], &[0; 88], &end].concat(),
+        [vec![0], frame(0, 0, &[])].concat(),
+    ]
 }
 
 fn batch(offset: i64) -> Vec<u8> {

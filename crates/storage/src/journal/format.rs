@@ -262,6 +262,10 @@ fn take_batch<'a>(bytes: &mut &'a [u8]) -> Option<Batch<'a>> {
         previous_position: take_u32(bytes)?,
         previous_crc: take_u32(bytes)?,
     };
+    // Every journaled batch follows another batch in its segment.
+    if location.previous_position >= location.position {
+        return None;
+    }
     let header = BatchHeader::parse(bytes)?;
     let size = validate_header(&header, location.segment)?;
     Some(Batch { location, header, bytes: bytes.split_off(..size)? })
