@@ -37,7 +37,7 @@ const EXTRA_STEPS: &[Step] = &[
     Step::new("guides", &|| suite("guides", IN_PARALLEL)).after("build"),
     Step::new("security", &|| suite("security", &[])).after("build"),
     Step::new("api", &|| suite("api", &["--numprocesses=3", "--dist=loadfile"])).after("build"),
-    Step::new("chaos", &|| suite("chaos", IN_PARALLEL)).after("build"),
+    Step::new("chaos", &chaos).after("build"),
     Step::new("bank", &|| suite("bank", &[])).after("build"),
     Step::new("kill", &|| suite("kill", &[])).after("build"),
     Step::new("deploy", &|| suite("deploy", IN_PARALLEL)).after("build"),
@@ -122,6 +122,13 @@ fn simulations() -> Vec<Command> {
 /// Runs the tests of one suite in `tests/system` that the default steps do not run, except for the long ones.
 fn suite(name: &str, args: &[&str]) -> Result<(), Failed> {
     pytest(&format!("system/{name}"), "not quick and not long", args)
+}
+
+/// Runs the chaos tests in parallel, except for those that keep two cores busy by themselves.
+fn chaos() -> Result<(), Failed> {
+    let busy = "test_corruption.py or test_faults.py";
+    let others = suite("chaos", &[IN_PARALLEL, &["-k", &format!("not ({busy})")]].concat());
+    others.and(suite("chaos", &["-k", busy]))
 }
 
 fn pytest(path: &str, markers: &str, args: &[&str]) -> Result<(), Failed> {
