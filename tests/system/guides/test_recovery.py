@@ -23,7 +23,8 @@ def test_guide(guide, hosts):
     wait_until_healthy()
 
     guide.run("chronik topic trim")
-    # Node 3 is the last in-sync replica when it fails.
+    # Node 3 is the last in-sync replica when it fails. With the default minimum, node 2 would remain eligible.
+    guide.terminal.run("chronik config set --topic orders min.insync.replicas=1")
     hosts.stop(1)
     hosts.stop(2)
     hosts.node(3).kill()

@@ -16,9 +16,11 @@ use chronik_protocol::{Decodable, Encodable, ProtoError, with_all_messages};
 use crate::records_support::from_hex;
 
 /// The fields that Kafka 4 lacks: Chronik's tagged fields, and those of ListOffsets v0.
-const PRIVATE_FIELDS: [&str; 8] = [
+const PRIVATE_FIELDS: [&str; 10] = [
     ".cleanoffset",
     ".replicaimage",
+    ".includeredundancy",
+    ".redundancy",
     ".restoredbatches",
     ".includekeys",
     ".exportedsalt",
