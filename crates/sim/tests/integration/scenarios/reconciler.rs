@@ -11,7 +11,7 @@ use chronik_sim::threads::{Threaded, on_threads};
 use chronik_storage::checkpoint::RECOVERY_POINT;
 use tokio::time::sleep;
 
-use crate::scenarios::client::{Client, LATEST, disk, numbered};
+use crate::scenarios::client::{Client, LATEST, disk, numbered, unclean_count};
 use crate::scenarios::threads::{client, exists, until};
 
 const KAFKA_STORAGE_ERROR: i16 = 56;
@@ -56,6 +56,8 @@ fn stalled_deletion_delays_no_other_change() {
     on_threads(&disk, &[("log.flush.offset.checkpoint.interval.ms", "20")], async move |threaded| {
         let (mut client, mut deleting) = (client(&threaded).await, client(&threaded).await);
         fill(&mut client, &["t".into(), "gone".into()]).await;
+        // The gate must not block a flush of `gone` instead of its removal.
+        until("the logs are flushed", || unclean_count(&disk_handle) == 0).await;
         // A waiting fetch keeps the log of `t` open.
         let mut waiting = super::threads::client(&threaded).await;
         waiting.begin_fetch("t", 1, 300_000).await;

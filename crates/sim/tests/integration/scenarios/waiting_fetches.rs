@@ -164,7 +164,8 @@ fn session_sees_appends_to_partition_evicted_between_fetches() {
     on_threads(&disk, &[("log.flush.offset.checkpoint.interval.ms", "20")], async move |threaded| {
         let connect = async || Client::new(threaded.connect().await.expect("the broker should accept connections"));
         let mut writing = connect().await;
-        writing.create("t", &[]).await;
+        // Eviction applies retention, and the records have old timestamps.
+        writing.create("t", &[("retention.ms", "-1")]).await;
         writing.produce_all("t", &numbered("value", 0..1)).await;
         let mut session = SessionClient::begin(connect().await, fetch_request("t", 1, 0)).await;
         assert_eq!(session.fetch_incremental(0).await, []);
