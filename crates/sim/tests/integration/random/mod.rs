@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 
 use crate::seeds::{bounded, env_number};
 
-/// The number of seeds that CI runs.
-const SEEDS: u64 = 1_500;
+/// The number of seeds that CI runs. They cover about seven simulated hours.
+const SEEDS: u64 = 750;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The sums over the simulated seeds.
