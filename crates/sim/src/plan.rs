@@ -268,6 +268,16 @@ pub struct Plan {
     pub settings: Vec<(&'static str, String)>,
 }
 
+/// The fault schedule of a plan, and the seeds of the parts of its simulation.
+pub(crate) struct Choices {
+    pub cluster_seed: u64,
+    pub disk_seeds: Vec<u64>,
+    pub env_seed: u64,
+    pub damage_seed: u64,
+    pub schedule: Vec<ScheduledFault>,
+    pub fault_rng: Rng,
+}
+
 impl Plan {
     /// Derives the plan of a seed.
     pub fn new(seed: u64) -> Self {
@@ -421,8 +431,44 @@ impl Plan {
         (0..self.nodes).filter(|node| Some(*node) != self.leaving_node)
     }
 
+    /// Returns whether one node falls behind, two more go down, and one of those is restored from a copy. The restored
+    /// and the outdated node then run for a while without the third.
+    pub fn outvotes_intact_node(&self) -> bool {
+        let schedule = self.choices().schedule;
+        let outages = schedule.iter().filter_map(|scheduled| match scheduled.fault {
+            Fault::Down { node, damage, .. } => Some((node, damage, scheduled.at_ms..scheduled.until_ms)),
+            _ => None,
+        });
+        let outages: Vec<_> = outages.collect();
+        let is_down = |node, at_ms| outages.iter().any(|(other, _, time)| *other == node && time.contains(&at_ms));
+        let down_at = |at_ms| (0..self.nodes).filter(|node| is_down(*node, at_ms)).collect::<Vec<_>>();
+        let mut restores =
+            outages.iter().filter(|(_, damage, time)| *damage == Some(Damage::Restore) && time.start > 3_000);
+        restores.any(|(bad, _, time)| {
+            let first_alone = (time.start..self.duration_ms).step_by(50).find(|at_ms| down_at(*at_ms).len() <= 1);
+            let Some(from_ms) = first_alone else { return false };
+            let outdated = down_at(time.start - 500);
+            let intact = down_at(from_ms);
+            outdated != intact
+                && [&outdated, &intact].iter().all(|nodes| nodes.len() == 1 && nodes[0] != *bad)
+                && (from_ms..from_ms + 3_000).step_by(250).all(|at_ms| down_at(at_ms) == intact)
+        })
+    }
+
+    pub(crate) fn choices(&self) -> Choices {
+        let mut rng = Rng(!self.seed);
+        Choices {
+            cluster_seed: rng.next_u64(),
+            disk_seeds: (0..self.nodes).map(|_| rng.next_u64()).collect(),
+            env_seed: rng.next_u64(),
+            damage_seed: rng.next_u64(),
+            schedule: self.schedule(&mut rng),
+            fault_rng: rng,
+        }
+    }
+
     /// Returns the fault schedule in time order.
-    pub(crate) fn schedule(&self, rng: &mut Rng) -> Vec<ScheduledFault> {
+    fn schedule(&self, rng: &mut Rng) -> Vec<ScheduledFault> {
         let mut faults = Vec::new();
         for node in self.founders..self.nodes {
             let fault = Fault::Down { node, outage: Outage::Crash(CrashMode::Process), damage: None };

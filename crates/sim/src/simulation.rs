@@ -64,26 +64,27 @@ struct Simulation<'a> {
 
 /// Simulates a plan until the first invariant violation. A panic counts as a violation.
 pub fn run(plan: &Plan) -> SimulationResult {
-    let (random, mut rng) = (Random::from_seed(plan.seed), Rng(!plan.seed));
+    let random = Random::from_seed(plan.seed);
+    let choices = plan.choices();
     let settings: Vec<_> = plan.settings.iter().map(|(key, value)| (*key, value.as_str())).collect();
     let options = Options {
-        seed: rng.next_u64(),
+        seed: choices.cluster_seed,
         settings: &settings,
         old_nodes: &plan.old_nodes,
         old_level: plan.old_level,
         max_latency: Duration::from_millis(plan.max_latency_ms),
         ..Options::new(format!("seed {}", plan.seed))
     };
-    let disks = (0..plan.nodes).map(|_| SimDisk::new(rng.next_u64())).collect();
-    let seeds = Random::from_seed(rng.next_u64());
+    let disks = choices.disk_seeds.into_iter().map(SimDisk::new).collect();
+    let seeds = Random::from_seed(choices.env_seed);
     let mut cluster =
         Cluster::new(options, disks, Rc::new(move |machine, disk| sim_env::env(machine, disk, seeds.next_u64())));
     for (node, rack) in plan.racks.chars().enumerate() {
         cluster.set_node_settings(node, &[("broker.rack", &rack.to_string())]);
     }
     cluster.trace().note(format_args!("{plan:?}"));
-    let saboteur = Saboteur::new(plan, Rng(rng.next_u64()));
-    let faults = FaultDriver::new(plan, plan.schedule(&mut rng), saboteur, rng);
+    let saboteur = Saboteur::new(plan, Rng(choices.damage_seed));
+    let faults = FaultDriver::new(plan, choices.schedule, saboteur, choices.fault_rng);
     let mut simulation = Simulation { plan, run: RunContext::new(&cluster, plan, random), cluster, faults };
     let result = catch_unwind(AssertUnwindSafe(|| simulation.run_phases())).unwrap_or_else(|panic| {
         let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());

@@ -13,6 +13,12 @@ const MAX_SEEDS: u64 = 2_000;
 fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
     let has = |workload| plan.workloads.contains(&workload);
     let corrupts = plan.kinds.contains(&FaultKind::CorruptFiles);
+    // The searches that need many seeds skip the expensive plans.
+    let is_small =
+        plan.nodes == 3 && !plan.has_default_settings && plan.old_nodes.is_empty() && plan.workloads.len() <= 3;
+    // A paused or isolated broker must lose its roles well before the faults end.
+    let fences_early =
+        plan.settings.contains(&("broker.session.timeout.ms", "2000".into())) && plan.duration_ms > 10_000;
     match fault {
         // With default settings, compaction and retention run too rarely.
         Fault::TombstonesRemovedEarly | Fault::OutdatedStrayReused | Fault::LocalClockTrusted
@@ -32,7 +38,8 @@ fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
         Fault::FileSliceMisplaced => (plan.nodes == 1 && has(Workload::LargeBatches), &["D11"]),
         Fault::SessionIgnoresChanges => (plan.nodes == 1, &["D16"]),
         Fault::RepairSkipsReplicas => (plan.nodes > 1 && plan.kinds.contains(&FaultKind::CorruptReplicas), &["D17"]),
-        Fault::ElectionIgnoresLogs | Fault::IncompleteReplicaLeads => (corrupts, &["D"]),
+        Fault::ElectionIgnoresLogs => (corrupts, &["D"]),
+        Fault::IncompleteReplicaLeads => (is_small && corrupts, &["D"]),
         Fault::ReplicaLossUnnoticed | Fault::LocalLogStartTrusted => (corrupts, &["D"]),
         Fault::SoleReplicaAcknowledges => {
             (plan.has_default_settings && plan.drill == Some(Drill::LastReplicaLost), &["R4"])
@@ -40,7 +47,10 @@ fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
         Fault::IdleTimeCountsAsLag => (plan.drill == Some(Drill::Idle), &["R1"]),
         Fault::UnreachableLeaderStays => (matches!(plan.drill, Some(Drill::UnreachableLeader(_))), &["R3"]),
         Fault::LatestOffsetUnconfirmed => (plan.nodes > 1 && has(Workload::ListOffsets), &["D13"]),
-        Fault::CommittedOffsetUnconfirmed => (plan.nodes > 1 && has(Workload::Commits), &["G1"]),
+        Fault::CommittedOffsetUnconfirmed => (
+            is_small && fences_early && has(Workload::Commits) && plan.kinds.contains(&FaultKind::BrokenLinks),
+            &["G1"],
+        ),
         Fault::JournalLossUnnoticed => (plan.finale == Some(Finale::LateIntactReplica), &["D"]),
         Fault::ReplaySkipped => (plan.nodes == 1 && plan.kinds.contains(&FaultKind::PowerLoss), &["D"]),
         Fault::RevocationSkipped => (plan.nodes == 1 && has(Workload::RecreatedTopic), &["D"]),
@@ -49,10 +59,14 @@ fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
         Fault::ReplacementIgnoresDiskSpace => (matches!(plan.drill, Some(Drill::NodeLost { .. })), &["A2"]),
         Fault::LocalClockTrusted => (plan.nodes > 2 && plan.kinds.contains(&FaultKind::WrongClock), &["D", "G1"]),
         Fault::LateEndTxnAccepted | Fault::StaleMarkerAccepted => (has(Workload::Transactions), &["T"]),
-        Fault::StaleCoordinatorAccepted => (plan.pauses_coordinators(), &["T"]),
+        Fault::StaleCoordinatorAccepted => {
+            (is_small && fences_early && plan.pauses_coordinators() && plan.kinds.len() <= 5, &["T"])
+        }
         Fault::StableOffsetPassesOpenTransaction => (has(Workload::Transactions), &["T1", "T2"]),
         Fault::AbortedReadAfterLeaderChange => (plan.nodes > 1 && has(Workload::Transactions), &["T1", "T2"]),
-        Fault::LossyVoterVotes => (corrupts || plan.kinds.contains(&FaultKind::Restore), &["M", "G1"]),
+        Fault::LossyVoterVotes => {
+            (is_small && plan.kinds.contains(&FaultKind::Restore) && plan.outvotes_intact_node(), &["M", "G1"])
+        }
         Fault::TombstonesRemovedEarly => (plan.nodes > 1 && has(Workload::Compaction), &["D14"]),
         Fault::FeatureLevelRaisedEarly => (plan.nodes > 1 && !plan.old_nodes.is_empty(), &["M14"]),
         Fault::OutdatedStrayReused => {
