@@ -134,10 +134,7 @@ impl Leader {
             // committed ISR is unchanged.
             ErrorCode::IneligibleReplica | ErrorCode::OperationNotAttempted => {
                 self.isr_change = IsrChange::None;
-                for follower in &mut self.followers {
-                    follower.eligible &= !follower.proposed || follower.in_sync;
-                    follower.proposed = false;
-                }
+                self.followers.iter_mut().for_each(Replica::on_rejection);
                 self.maybe_advance_high_watermark()
             }
             // The controller committed the ISR change, or a later controller decision has superseded it.
@@ -159,12 +156,13 @@ impl Leader {
     }
 
     /// Stops treating followers that have not fetched for more than `max_lag_ms` as candidates for the ISR. A caught-up
-    /// candidate holds back the high watermark like an ISR member, so this may advance it. Returns whether it did.
+    /// candidate holds back the high watermark for up to two seconds, so this may advance it. Returns whether it did.
     ///
     /// Call this on the same timer as [`Leader::maybe_alter_isr`].
     pub fn expire_idle_followers(&mut self, now_ms: i64, max_lag_ms: i64) -> bool {
         for follower in &mut self.followers {
             follower.eligible &= !follower.is_idle(now_ms, max_lag_ms);
+            follower.expire_candidate(now_ms);
         }
         self.maybe_advance_high_watermark()
     }

@@ -303,7 +303,8 @@ impl Leader {
         // Records below the leader's log start offset cannot be checked for divergence, so the follower may join the
         // ISR only after deleting them.
         let is_comparable = follower_log_start >= log_start;
-        replica.eligible = registered.is_active && registered.broker_epoch == fetch.broker_epoch && is_comparable;
+        let is_active = registered.is_active && registered.broker_epoch == fetch.broker_epoch;
+        replica.eligible = is_active && is_comparable && now_ms >= replica.ineligible_until_ms;
         replica.log_start = follower_log_start;
         replica.on_fetch(offset, log_end, now_ms);
         Ok(ReplicaFetchResult::Accepted { advanced: self.maybe_advance_high_watermark() })

@@ -6,6 +6,14 @@ use chronik_protocol::types::{BrokerId, Offset};
 /// The sentinel used as the last caught-up time of a follower that has never caught up. It is earlier than any real
 /// time.
 const NEVER_CAUGHT_UP: i64 = i64::MIN;
+/// The longest time in milliseconds that the high watermark waits for the next fetch of a follower outside the ISR.
+/// Such a follower pauses if it is throttled or short of disk space.
+const CANDIDATE_WAIT_MS: i64 = 2_000;
+/// The time in milliseconds for which the high watermark ignores a follower outside the ISR after waiting for it in
+/// vain. The follower can still join by reaching the high watermark.
+const CANDIDATE_BACKOFF_MS: i64 = 10_000;
+/// The minimum interval in milliseconds between proposals of a follower that the controller keeps rejecting.
+const PROPOSAL_INTERVAL_MS: i64 = 1_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Replica {
@@ -22,9 +30,13 @@ pub(crate) struct Replica {
     pub(crate) proposed: bool,
     /// Whether the controller would accept the follower into the ISR, as of its last fetch.
     pub(crate) eligible: bool,
+    /// The time, in milliseconds, before which a fetch does not make the follower eligible.
+    pub(crate) ineligible_until_ms: i64,
     /// Whether the last fetch offset had reached the leader's log end offset at the time of that fetch or the previous
     /// one.
     is_keeping_up: bool,
+    /// The time, in milliseconds, before which a fetch from outside the ISR does not hold back the high watermark.
+    backoff_until_ms: i64,
     /// The latest time, in milliseconds, at which the follower is known to have had the leader's entire log.
     caught_up_ms: i64,
     /// Whether the follower had the leader's entire log until an append that `caught_up_ms` does not reflect yet.
@@ -45,7 +57,9 @@ impl Replica {
             in_sync,
             proposed: false,
             eligible: false,
+            ineligible_until_ms: i64::MIN,
             is_keeping_up: false,
+            backoff_until_ms: i64::MIN,
             caught_up_ms: if in_sync { now_ms } else { NEVER_CAUGHT_UP },
             was_caught_up_at_append: false,
             last_fetch_ms: now_ms,
@@ -100,7 +114,33 @@ impl Replica {
     /// eligible to join and are keeping up. The latter could never join if the high watermark always stayed ahead of
     /// their fetches.
     pub(crate) fn limits_high_watermark(&self) -> bool {
-        self.in_sync || self.proposed || (self.eligible && self.is_keeping_up)
+        self.in_sync || self.proposed || self.is_awaited_candidate()
+    }
+
+    fn is_awaited_candidate(&self) -> bool {
+        !self.in_sync && self.eligible && self.is_keeping_up && self.last_fetch_ms >= self.backoff_until_ms
+    }
+
+    /// Stops waiting for a follower outside the ISR whose next fetch is overdue.
+    pub(crate) fn expire_candidate(&mut self, now_ms: i64) {
+        if self.is_awaited_candidate() && now_ms.saturating_sub(self.last_fetch_ms) > CANDIDATE_WAIT_MS {
+            self.back_off();
+        }
+    }
+
+    /// Records that the controller has rejected the proposed ISR, for example because this follower's disk is bad.
+    pub(crate) fn on_rejection(&mut self) {
+        if std::mem::take(&mut self.proposed) && !self.in_sync {
+            self.eligible = false;
+            if self.last_fetch_ms < self.backoff_until_ms {
+                self.ineligible_until_ms = self.last_fetch_ms.saturating_add(PROPOSAL_INTERVAL_MS);
+            }
+            self.back_off();
+        }
+    }
+
+    fn back_off(&mut self) {
+        self.backoff_until_ms = self.last_fetch_ms.saturating_add(CANDIDATE_BACKOFF_MS);
     }
 
     /// Applies the committed ISR membership. A follower that has left the ISR does not limit the high watermark until

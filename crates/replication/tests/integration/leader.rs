@@ -200,6 +200,17 @@ fn rejected_isr_member_no_longer_limits_high_watermark() {
 }
 
 #[test]
+fn follower_that_is_always_rejected_is_proposed_once_per_second() {
+    let mut leader = new_leader(2, &[1], 10, 10, 1);
+    let is_proposed = |now_ms: &i64| {
+        fetch(&mut leader, 2, 10, *now_ms).expect("the fetch is valid");
+        let request = leader.maybe_alter_isr(*now_ms, MAX_LAG_MS);
+        request.map(|request| leader.on_alter_isr_response(&request, ErrorCode::IneligibleReplica)).is_some()
+    };
+    assert_eq!((0..3_000).filter(is_proposed).collect::<Vec<_>>(), [0, 1, 1_001, 2_001]);
+}
+
+#[test]
 fn timed_out_alter_partition_is_retried_unchanged() {
     let mut leader = new_leader(3, &[1], 10, 10, 1);
     fetch(&mut leader, 2, 10, 0).expect("the fetch is valid");
@@ -246,12 +257,31 @@ fn idle_or_fenced_follower_stops_limiting_high_watermark() {
         assert!(leader.high_watermark() < end + 2, "the high watermark waits for broker 2");
     };
     catches_up(&mut leader, 0);
-    assert!(
-        !leader.expire_idle_followers(MAX_LAG_MS, MAX_LAG_MS)
-            && leader.expire_idle_followers(MAX_LAG_MS + 1, MAX_LAG_MS)
-    );
+    assert!(!leader.expire_idle_followers(2_000, MAX_LAG_MS) && leader.expire_idle_followers(2_001, MAX_LAG_MS));
     catches_up(&mut leader, MAX_LAG_MS + 1);
     assert!(leader.on_broker_inactive(BrokerId(2)), "the high watermark advances once broker 2 is fenced");
+}
+
+/// The controller keeps a broker with a full or slow disk out of the ISR, but the broker continues to fetch.
+#[test]
+fn follower_that_failed_to_join_does_not_delay_writes_again_at_once() {
+    for is_rejected in [true, false] {
+        let mut leader = new_leader(2, &[1], 10, 10, 1);
+        fetch(&mut leader, 2, 10, 0).expect("the fetch is valid");
+        if is_rejected {
+            let request = leader.maybe_alter_isr(0, MAX_LAG_MS).expect("broker 2 is caught up");
+            leader.on_alter_isr_response(&request, ErrorCode::IneligibleReplica);
+        } else {
+            leader.expire_idle_followers(3_000, MAX_LAG_MS);
+        }
+        write(&mut leader, 20);
+        fetch(&mut leader, 2, 10, 3_000).expect("the fetch is valid");
+        write(&mut leader, 30);
+        assert_eq!(leader.high_watermark(), 30);
+        fetch(&mut leader, 2, 20, 10_000).expect("the fetch is valid");
+        write(&mut leader, 40);
+        assert_eq!(leader.high_watermark(), 30, "broker 2 gets another chance after the backoff");
+    }
 }
 
 /// A follower must reach the start offset of the current leader epoch to join the ISR, because the previous leader may
