@@ -129,11 +129,18 @@ impl TlsListeners {
         let mut vetoes: Vec<&TlsListener<'_>> = Vec::new();
         for each in &all {
             let veto = vetoes.iter().find(|other| other.tls.keystore == each.tls.keystore);
+            // If the file has changed since an inter-node listener read it, the decision is left to the next reload.
+            let verifier = all.iter().find(|other| other.connects_nodes && other.tls.keystore == each.tls.keystore);
+            let is_unverified = |renewed: &TlsServer| {
+                let is_new_to = |listener: &TlsListener<'_>| !renewed.has_certificate_of(&listener.server.load());
+                !each.connects_nodes && is_new_to(each) && verifier.is_some_and(is_new_to)
+            };
             let install = |part| match (self.renewed(config, each, part)?, veto) {
                 (None, _) => Ok(()),
                 (Some(renewed), Some(other)) if !renewed.has_certificate_of(&each.server.load()) => {
                     Err(Rejection::SharedKeystore(other.listener.name.clone()))
                 }
+                (Some(renewed), None) if is_unverified(&renewed) => Ok(()),
                 (Some(renewed), _) => self.install(each, renewed),
             };
             if install(Reload::Everything).is_ok() {
