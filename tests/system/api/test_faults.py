@@ -6,6 +6,7 @@ from system.api import reference
 from system.api.client import Api
 from system.api.test_exposure import assert_refused
 from system.clients.test_roles import CONTROLLERS, IsolatedCluster
+from system.harness import wire
 from system.harness.cluster import SHORT_TIMEOUTS, Cluster, Node
 from system.harness.raw_client import RawClient
 from system.security.client import in_parallel
@@ -80,6 +81,9 @@ def test_frozen_node_is_unreachable_and_delays_responses_only_briefly(start_clus
     page, offsets, partitions = in_parallel(lambda segments: timed_get(api, *segments), targets)
     assert list(page["unavailable"]) == ["0"] and [row["lag"] for row in offsets["items"]] == [3, None]
     assert partitions["items"][0]["end_offset"] is None
+    # The victim can be shown as unreachable before its session expires.
+    metadata = wire.metadata_request([])
+    cluster.wait_until("the victim is fenced", lambda: len(survivor.request(metadata).brokers) == 2)
     assert_figures_are_unknown(api, victim, group)
     victim.resume()
     api.wait_for("/topics/lost", lambda topic: topic["records"] == 3)

@@ -196,7 +196,10 @@ class Node(Process, Endpoint):
         os.kill(self.pid, signal.SIGSTOP)
 
         def is_stopped() -> bool:
-            return all("State:\tT" in file.read_text() for file in Path(f"/proc/{self.pid}/task").glob("*/status"))
+            # A thread that was already exiting can disappear after it is listed.
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                return all("State:\tT" in file.read_text() for file in Path(f"/proc/{self.pid}/task").glob("*/status"))
+            return False
 
         wait_until(f"{self.name} has stopped after SIGSTOP", is_stopped, interval_s=0.005)
 
@@ -322,8 +325,12 @@ class Cluster(Endpoint):
         return [node for node in self if node not in without]
 
     def controller(self) -> Node:
-        quorum = self[1].request(wire.describe_quorum_request("__cluster_metadata"), TIMEOUT_S)
-        return self[quorum.topics[0].partitions[0].leader_id]
+        def find() -> Node | None:
+            response = self[1].request(wire.describe_quorum_request("__cluster_metadata"), TIMEOUT_S)
+            quorum = response.topics[0].partitions[0]
+            return None if quorum.error_code or quorum.leader_id < 0 else self[quorum.leader_id]
+
+        return self.wait_until("node 1 knows the active controller", find)
 
     def create_node(self, number: int) -> Node:
         return ApacheNode(self, number) if self.apache else Node(self, number)

@@ -88,6 +88,11 @@ fn below_min_isr_acks_all_fails_and_elr_can_lead() {
     // waiting after that, because the high watermark does not advance below the minimum ISR (KIP-966).
     assert_eq!(produce(&nodes, leader, "waits", -1, 3_000), REQUEST_TIMED_OUT);
     await_state(&nodes, leader, (leader, vec![leader], vec![follower]));
+    // The leader's metadata shows the new ISR before its partition uses it.
+    eventually("the leader has applied the ISR", || {
+        let is_pending = nodes.metrics(leader).contains("\nkafka_server_replicamanager_isrshrinks_total 0\n");
+        if is_pending { Err("no shrink is counted".to_owned()) } else { Ok(()) }
+    });
     assert_eq!(produce(&nodes, leader, "refused", -1, 60_000), NOT_ENOUGH_REPLICAS);
     assert_eq!(produce(&nodes, leader, "alone", 1, 60_000), NONE);
 

@@ -314,6 +314,8 @@ fn last_stable_offset_of_an_idle_partition_survives_a_failover_and_a_power_loss(
 
         brokers.with_cluster(move |cluster| cluster.crash(leader, CrashMode::KeepNone)).await;
         until(&brokers, other, "the successor leads", |image| leader_of(image) == Some(successor as i32)).await;
+        // The high watermark of a new leader lags until its followers have fetched.
+        assert_eq!(read_committed(&brokers, successor, "t", 3).await, [0, 1]);
         assert_eq!(fetch(&brokers, successor, "t", 0, 0).await.last_stable_offset, 3);
 
         for node in [successor, other] {
