@@ -3,8 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
-use chronik_env::fs::{is_resource_exhausted, is_unreadable};
-use chronik_protocol::batch::BatchHeader;
+use chronik_env::fs::{is_resource_exhausted, is_unreadable, read_exact_at};
+use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::types::{LeaderEpoch, Offset};
 
 use crate::corruption::{self, CorruptRange};
@@ -99,6 +99,29 @@ impl Log {
         self.apply_repaired(&headers, now_ms);
         self.refresh_transactions()?;
         Ok(true)
+    }
+
+    /// Returns the size in bytes of the leading `batches` that the corrupt `range` is known to have held, because it
+    /// still has their base offsets and CRCs at the same positions. Writing them cannot undo a compaction.
+    pub fn recognized_bytes(&self, range: &CorruptRange, batches: &[u8]) -> usize {
+        let segments = self.shared.segments.load_full();
+        let Some(segment) = segments.iter().find(|segment| segment.base_offset == range.segment) else { return 0 };
+        let Ok(file) = segment.file(&self.shared) else { return 0 };
+        let Ok(checked) = check_batches(batches, range.from_offset, LeaderEpoch::UNKNOWN) else { return 0 };
+        let mut bytes = 0;
+        for (header, batch) in checked {
+            let position = range.from_position + bytes as u64;
+            let mut stored = [0; HEADER_LEN];
+            let is_same = |local: BatchHeader| local.base_offset == header.base_offset && local.crc == header.crc;
+            let is_recognized = position + batch.len() as u64 <= range.to_position
+                && read_exact_at(&*file, &mut stored, position).is_ok()
+                && BatchHeader::parse(&stored).is_some_and(is_same);
+            if !is_recognized {
+                break;
+            }
+            bytes += batch.len();
+        }
+        bytes
     }
 
     /// Flushes the batches that a repair wrote into the corrupt `range`, and updates the list of corrupt ranges. `rest`

@@ -173,14 +173,45 @@ impl ReplicaRepairer {
             let end = batch_headers(&batches).last().map_or(range.to_offset, |last| last.next_offset());
             if end < range.to_offset {
                 // Only the source's next batch shows whether the rest of the range is a compaction gap.
-                fetched.extend_from_slice(&self.fetch(source, partition.key, (end, LeaderEpoch::UNKNOWN), 1).await?);
+                match self.fetch(source, partition.key, (end, LeaderEpoch::UNKNOWN), 1).await {
+                    Ok(next) => fetched.extend_from_slice(&next),
+                    Err(RepairFailure::Corrupt) => return self.write_recognized(partition, range, batches).await,
+                    Err(failure) => return Err(failure),
+                }
             }
             if !is_compacted_alike(&range, &fetched) {
                 return Err(RepairFailure::Different);
             }
         }
-        let (partition, now_ms) = (partition.clone(), self.env.clock.wall_ms());
-        let write_repair = move || partition.repair(&range, &batches[..bytes], now_ms);
+        self.write(partition, range, batches.slice(..bytes)).await
+    }
+
+    /// Repairs the start of a range in a compacted log from a source whose own copy is corrupt after `batches`. The
+    /// sizes of the two copies cannot be compared, so only batches that the local log is known to have had are written.
+    async fn write_recognized(
+        &self,
+        partition: &Arc<Partition>,
+        range: CorruptRange,
+        batches: Bytes,
+    ) -> Result<(), RepairFailure> {
+        let local = partition.clone();
+        let recognize = move || batches.slice(..local.recognized_bytes(&range, &batches));
+        match blocking_on(&*self.env.tasks, Pool::Background, recognize).await {
+            Some(recognized) if recognized.is_empty() => Err(RepairFailure::Corrupt),
+            Some(recognized) => self.write(partition, range, recognized).await,
+            None => Err(RepairFailure::Unavailable),
+        }
+    }
+
+    async fn write(
+        &self,
+        partition: &Arc<Partition>,
+        range: CorruptRange,
+        batches: Bytes,
+    ) -> Result<(), RepairFailure> {
+        let partition = partition.clone();
+        let now_ms = self.env.clock.wall_ms();
+        let write_repair = move || partition.repair(&range, &batches, now_ms);
         match blocking_on(&*self.env.tasks, Pool::Background, write_repair).await.flatten() {
             Some(true) => Ok(()),
             Some(false) => Err(RepairFailure::Different),

@@ -133,6 +133,26 @@ fn incremental_repair_restores_records_and_producer_state() {
 }
 
 #[test]
+fn corrupt_range_recognizes_only_the_batches_that_it_held() {
+    let (disk, batches) = write_log();
+    let size = batches[0].len();
+    for offset in [3, 4] {
+        flip(&disk, "00000000000000000000.log", (offset * size + 100) as u64);
+    }
+    // An invalid list of corrupt ranges forces recovery to verify the whole log.
+    disk.open(&file(CORRUPT_RANGES_FILE), OpenMode::CreateNew).expect("open the file");
+    let (log, recovery) = open(&disk, &options(), with_recovery_point(60), LastShutdown::Unclean);
+    let range = recovery.corrupt_ranges[0];
+    assert_eq!((range.from_offset, range.to_offset), (Offset(3), Offset(5)));
+
+    assert_eq!(log.recognized_bytes(&range, &batches[3]), size);
+    assert_eq!(log.recognized_bytes(&range, &batches[3..6].concat()), 2 * size);
+    // A replica that has compacted differently has another batch there, or other records in the same batch.
+    assert_eq!(log.recognized_bytes(&range, &batches[4]), 0);
+    assert_eq!(log.recognized_bytes(&range, &batch(3, Compression::None, &[NOW], 10)), 0);
+}
+
+#[test]
 fn zero_copy_requires_crc_check_after_restart() {
     let disk = disk();
     let options = chronik_storage::LogOptions { segment_bytes: 1 << 20, ..options() };

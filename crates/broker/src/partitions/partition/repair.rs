@@ -150,6 +150,12 @@ impl Partition {
         (from, state.log.epoch_at(from - 1))
     }
 
+    /// Returns [`Log::recognized_bytes`] for this replica's log. Blocks the calling thread.
+    pub(crate) fn recognized_bytes(&self, range: &CorruptRange, batches: &[u8]) -> usize {
+        let state = self.state.lock();
+        if state.rejection.is_some() { 0 } else { state.log.recognized_bytes(range, batches) }
+    }
+
     /// Writes batches from another replica over a corrupt range. Returns whether they match the range, or `None` if the
     /// repair cannot run now. Blocks the calling thread.
     ///
