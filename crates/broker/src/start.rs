@@ -12,7 +12,7 @@ use chronik_env::task::blocking;
 use chronik_metadata::Image;
 use chronik_quorum::ControllerHandle;
 use tokio::sync::watch;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 use crate::api::Api;
 use crate::directory::{DataDir, Identity};
@@ -27,6 +27,9 @@ use crate::stop::Stop;
 
 /// Maximum time that shutdown waits for queued audit events to be written to the audit topic.
 const AUDIT_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum time that shutdown waits for pending group writes. A write that was forwarded to the controller takes far
+/// longer to fail if this node is isolated or its metadata log has failed.
+const GROUP_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running Chronik node: a Kafka broker together with its replica of the metadata log.
 pub struct Broker {
@@ -116,7 +119,13 @@ impl Broker {
         self.partitions.set_stopping();
         let partitions = self.partitions.clone();
         let mut clean = blocking(&*self.network.env.tasks, move || partitions.close()).await.unwrap_or(false);
-        self.api.group.groups.wait_for_writes().await;
+        // Abandoning a write is safe, because the responses that depend on it are sent only after it is committed.
+        if tokio::time::timeout(GROUP_DRAIN_TIMEOUT, self.api.group.groups.wait_for_writes()).await.is_err() {
+            warn!(
+                "timed out waiting for group state to be committed; continuing the shutdown. Members that have just \
+                 left a group may remain in it until their sessions expire"
+            );
+        }
         self.controller.shutdown().await;
         if clean && !self.controller.log().has_failed() {
             let partitions = self.partitions.clone();

@@ -313,7 +313,7 @@ impl Groups {
     }
 
     /// Waits until all pending group writes have been committed or rejected, so that a member that has left does not
-    /// reappear after a restart. The controller must keep running until this returns.
+    /// reappear after a restart. The controller must keep running during the wait.
     pub(crate) async fn wait_for_writes(&self) {
         self.store_tasks.closed().await;
     }
