@@ -67,6 +67,7 @@ const LOGGERS: &[&str] = &[
     "chronik_broker.network.listener",
     "chronik_broker.partitions",
     "chronik_broker.partitions.compaction",
+    "chronik_broker.partitions.diverged",
     "chronik_broker.partitions.eviction",
     "chronik_broker.partitions.markers",
     "chronik_broker.partitions.opening",

@@ -66,7 +66,7 @@ pub mod checkpoint;
 pub mod checksummed;
 pub mod compaction;
 mod corruption;
-mod diverged;
+pub mod diverged;
 mod epoch_repair;
 pub mod epochs;
 mod error;

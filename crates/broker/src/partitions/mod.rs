@@ -6,6 +6,7 @@
 mod apply_image;
 mod compaction;
 mod disk_report;
+mod diverged;
 mod eligibility;
 mod eviction;
 mod group_commit;

@@ -93,7 +93,7 @@ impl Partitions {
         image.partition(topic_id, index).is_some_and(|metadata| metadata.has_replica_on(self.settings.node_id()))
     }
 
-    fn is_unclean(&self, topic_id: TopicId, index: PartitionId) -> bool {
+    pub(super) fn is_unclean(&self, topic_id: TopicId, index: PartitionId) -> bool {
         self.dir.unclean().start_mode(PartitionKey { topic_id, index }) == LastShutdown::Unclean
     }
 

@@ -3,21 +3,24 @@
 //! A replica is first closed and queued, under the `opening` lock. The queue is then processed in one batch without
 //! that lock. No log is opened in a queued directory, and a replica stays queued until its removal has succeeded.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::io;
 
 use chronik_env::fs::is_disk_full;
 use chronik_metadata::Image;
-use chronik_protocol::types::{PartitionId, PartitionKey, TopicId, TopicName};
+use chronik_protocol::types::{Offset, PartitionId, PartitionKey, TopicId, TopicName};
 use chronik_storage::OpenError;
 use parking_lot::Mutex;
 
 use super::Partitions;
 
+type Replica = (TopicName, PartitionId, TopicId);
+
 /// The replicas that are closed and whose directories have yet to be removed.
 #[derive(Default)]
 pub(super) struct Removals {
-    queue: Mutex<BTreeSet<(TopicName, PartitionId, TopicId)>>,
+    /// Each replica with the offset from which its records must be saved, if any.
+    queue: Mutex<BTreeMap<Replica, Option<Offset>>>,
     /// Lock held while a batch is processed.
     pub(super) batch_lock: Mutex<()>,
 }
@@ -50,7 +53,8 @@ impl Partitions {
                 && let Ok(topic) = TopicName::new(delta.topic)
             {
                 let _opening = self.opening.lock();
-                self.queue_removal(&topic, delta.key);
+                let save_from = self.first_offset_to_save(&topic, delta.key, delta.old, new_image);
+                self.close_and_queue(&topic, delta.key, save_from);
             }
         }
         for topic_id in deleted {
@@ -68,6 +72,10 @@ impl Partitions {
     /// Closes a replica and queues its directory for [`Partitions::remove_queued`]. The caller must hold the `opening`
     /// lock.
     pub(super) fn queue_removal(&self, topic: &TopicName, key: PartitionKey) {
+        self.close_and_queue(topic, key, None);
+    }
+
+    fn close_and_queue(&self, topic: &TopicName, key: PartitionKey, save_from: Option<Offset>) {
         let mut open = self.open.write();
         // If the partition is assigned to this broker again, its log is kept as a starting point for replication. This
         // is checked under the lock, so that no replica fetcher for a newer image can find a log that is then deleted.
@@ -80,7 +88,7 @@ impl Partitions {
         self.retention_due_ms.lock().remove(&key);
         self.closed_bytes.lock().remove(&key);
         if !is_reused {
-            self.removals.queue.lock().insert((topic.clone(), key.index, key.topic_id));
+            self.removals.queue.lock().entry((topic.clone(), key.index, key.topic_id)).or_insert(save_from);
         }
     }
 
@@ -103,10 +111,15 @@ impl Partitions {
         let _batch = self.removals.batch_lock.lock();
         let batch = self.removals.queue.lock().clone();
         let (mut with_files, mut result) = (Vec::new(), Ok(()));
-        for replica @ (topic, index, topic_id) in &batch {
+        for (replica @ (topic, index, topic_id), save_from) in &batch {
             match self.directories.read_topic_id(topic.as_str(), *index) {
                 Err(e) => result = Err(e),
                 Ok(found) if found == Some(*topic_id) => {
+                    let key = PartitionKey { topic_id: *topic_id, index: *index };
+                    if let Err(e) = self.save_diverged(topic, key, *save_from) {
+                        result = Err(e);
+                        continue;
+                    }
                     self.checkpoints.remove(topic.as_str(), *index);
                     with_files.push(replica);
                 }

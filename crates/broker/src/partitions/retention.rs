@@ -42,6 +42,7 @@ impl Partitions {
                 return warn!(directory = %self.directories.root().display(), "skipping this retention run: cannot list the data directory: {e}");
             }
         };
+        self.expire_diverged(image, &names);
         let mut orphans = Vec::new();
         for (name, index) in names {
             if self.is_stopping() {

@@ -427,6 +427,11 @@ impl Partition {
         self.state.lock().log.has_files()
     }
 
+    /// Returns the latest leader epoch in the log, which can be older than the partition's.
+    pub(crate) fn latest_log_epoch(&self) -> LeaderEpoch {
+        self.state.lock().log.latest_epoch()
+    }
+
     /// Marks the partition as deleted: waiting and future appends fail, and the log no longer accesses its files. The
     /// caller removes the files. Blocks the calling thread.
     pub(crate) fn delete(&self) {

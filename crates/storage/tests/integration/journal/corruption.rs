@@ -3,7 +3,7 @@
 use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::marker::{Marker, MarkerType};
 use chronik_protocol::types::LeaderEpoch;
-use chronik_storage::ReplicaOptions;
+use chronik_storage::{ReplicaOptions, diverged};
 
 use super::*;
 
@@ -209,6 +209,28 @@ fn diverged_records_are_saved_until_retention_passes_them() {
             log.advance_log_start(Offset(log_start));
             log.delete_below_start(NOW).expect("delete segments");
             assert_eq!(saved(&disk), expected);
+        }
+    }
+}
+
+#[test]
+fn records_of_a_removed_log_are_saved_until_they_expire() {
+    for offset in 0..=9 {
+        let disk = disk();
+        let dir = &dir();
+        let mut log = open_clean(&disk);
+        append_some(&mut log, 10, 1_000);
+        let batches = read_all(&log);
+        log.save_records_from(Offset(9)).and_then(|()| log.truncate_to(Offset(9))).expect("truncate the log");
+        log.abandon();
+
+        diverged::save_before_removal(&disk, dir, Offset(offset as i64)).expect("save the records");
+        let kept = &batches[offset..];
+        for (age_ms, expected) in [(0, kept), (diverged::RETENTION_MS - 1, kept), (diverged::RETENTION_MS, &[])] {
+            diverged::expire(&disk, dir, NOW + age_ms).expect("expire the records");
+            let files = names(&disk).into_iter().filter(|name| name.contains(".cut-diverged-"));
+            let saved: Batches = files.flat_map(|name| split(&contents(&disk, &name))).collect();
+            assert_eq!(saved, expected);
         }
     }
 }
