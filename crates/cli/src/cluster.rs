@@ -1,9 +1,9 @@
 //! `chronik cluster status|features`: reports the health of brokers and the metadata quorum, and the supported features
 //! and API versions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_client::{Client, ClientError, Quorum};
+use chronik_client::{Client, ClientError, Metadata, Quorum, QuorumMember};
 use chronik_metadata::availability::{RackLoss, Redundancy};
 use chronik_protocol::api;
 use chronik_views::MAX_VOTER_LAG_MS;
@@ -18,6 +18,7 @@ use tokio::time::timeout;
 
 use crate::common::CommonArgs;
 use crate::error::CliError;
+use crate::min_isr::{count_under_min_isr, rejected_writes};
 use crate::report::{Output, Report, check_failures, print_json, print_line};
 
 /// The `chronik cluster` subcommands that query a running cluster.
@@ -112,6 +113,7 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
     // Without a controller, the metadata can be outdated, and none of the steps would work.
     let steps = if quorum.is_ok() { repair_steps(client, &metadata).await } else { Vec::new() };
     let redundancy = if quorum.is_ok() { redundancy::query(client).await } else { None };
+    let under_min_isr = count_under_min_isr(client, &metadata).await;
     match output {
         Output::Json => {
             let quorum_json = |quorum: &Quorum| {
@@ -140,7 +142,7 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
                 ))?;
                 print_table(members)?;
             }
-            redundancy.iter().try_for_each(print_redundancy)?;
+            redundancy.iter().try_for_each(|report| print_redundancy(report, &metadata))?;
             steps.iter().try_for_each(|step| print_line(&format!("\n{step}")))?;
         }
     }
@@ -153,13 +155,17 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
              under-replicated"
         );
     }
+    if let Some(problem) = rejected_writes(under_min_isr) {
+        eprintln!("chronik: {problem}");
+    }
     check_failures(failures + leaderless + under_replicated + usize::from(quorum.is_err()))
 }
 
 fn redundancy_json(report: &Redundancy) -> Value {
     let rack = |loss: &RackLoss| {
+        let name = (!loss.rack.is_empty()).then_some(&loss.rack);
         json!({
-            "rack": loss.rack, "loss_is_survived": loss.is_survived(), "keeps_majority": loss.keeps_majority,
+            "rack": name, "loss_is_survived": loss.is_survived(), "keeps_majority": loss.keeps_majority,
             "offline_partitions": loss.offline, "under_min_isr_partitions": loss.under_min_isr,
         })
     };
@@ -171,13 +177,32 @@ fn redundancy_json(report: &Redundancy) -> Value {
     })
 }
 
-fn print_redundancy(report: &Redundancy) -> Result<(), CliError> {
+fn print_redundancy(report: &Redundancy, metadata: &Metadata) -> Result<(), CliError> {
     if !report.racks.is_empty() {
         let verdict = if report.racks.iter().all(RackLoss::is_survived) { "yes" } else { "no" };
         print_line(&format!("\nracks {}  survives the loss of any one rack: {verdict}", report.racks.len()))?;
         report.racks.iter().filter_map(rack_problem).try_for_each(|problem| print_line(&problem))?;
+        if report.racks.iter().any(|loss| loss.offline + loss.under_min_isr > 0) && can_use_more_racks(metadata) {
+            print_line("Run `chronik balance` to spread the replicas over more racks.")?;
+        }
     }
     missing_replicas(report).iter().try_for_each(|sentence| print_line(&format!("\n{sentence}")))
+}
+
+/// Returns whether a fully replicated partition has several replicas in one rack and none in another running rack.
+fn can_use_more_racks(metadata: &Metadata) -> bool {
+    let racks: BTreeMap<i32, &str> = metadata.brokers.iter().filter_map(|b| Some((b.id, b.rack.as_deref()?))).collect();
+    let rack_count = racks.values().collect::<BTreeSet<_>>().len();
+    stored_topics(metadata).flat_map(|topic| &topic.partitions).any(|p| {
+        let used: Option<BTreeSet<_>> = p.replicas.iter().map(|id| racks.get(id)).collect();
+        p.isr.len() == p.replicas.len() && used.is_some_and(|used| used.len() < rack_count.min(p.replicas.len()))
+    })
+}
+
+/// Returns a member's log end offset, or `None` if it is unknown. A new controller reports offset 0 and no image for a
+/// member that has not responded to it yet.
+pub(crate) fn known_log_end(member: &QuorumMember) -> Option<i64> {
+    member.log_end_offset.filter(|offset| *offset > 0 || member.image.is_some())
 }
 
 /// Explains a failed DescribeQuorum request.
@@ -210,8 +235,8 @@ fn quorum_report(quorum: &Quorum) -> Report {
         report.add_row(vec![
             json!(member.node_id),
             json!(role),
-            json!(member.log_end_offset),
-            json!(quorum.lag(member)),
+            json!(known_log_end(member)),
+            json!(known_log_end(member).and(quorum.lag(member))),
             json!(member.image.map(|state| state.applied)),
             json!(image),
         ]);

@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use crate::cluster::no_controller;
 use crate::common::CommonArgs;
 use crate::error::CliError;
+use crate::min_isr::{count_under_min_isr, rejected_writes};
 use crate::report::{Output, Report};
 
 #[derive(Debug, ClapArgs)]
@@ -56,6 +57,9 @@ pub async fn run(args: Args) -> Result<(), CliError> {
     } else if let Ok(all_topics) = client.metadata(None, false).await {
         for step in repair_steps(&mut client, &all_topics).await {
             report.add_failure(vec![json!("replication")], &step);
+        }
+        if let Some(problem) = rejected_writes(count_under_min_isr(&mut client, &all_topics).await) {
+            report.add_failure(vec![json!("writes")], &problem);
         }
     }
     if args.common.output == Output::Table && metadata.brokers.is_empty() {

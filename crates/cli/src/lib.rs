@@ -39,6 +39,7 @@ mod group;
 mod input;
 pub mod kafka;
 mod meta;
+mod min_isr;
 mod node;
 mod partition;
 mod perf;

@@ -11,6 +11,10 @@ use chronik_protocol::types::{BrokerId, PartitionId};
 pub use self::redundancy::{RackLoss, Redundancy, WithheldMoves};
 use crate::image::{Image, MIN_INSYNC_REPLICAS, Partition, Topic};
 
+/// The time in milliseconds without a message to the active controller after which a stop must not rely on a node, even
+/// if it is not fenced yet. An idle node answers a Raft heartbeat every 100 ms.
+pub const MAX_SILENCE_MS: u64 = 3_000;
+
 /// What happens to a partition if one of its in-sync replicas stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopEffect {
@@ -87,18 +91,20 @@ impl Image {
     }
 
     /// Returns the partitions that become unavailable if `node` stops now. `default_min_isr` applies to the topics that
-    /// do not set `min.insync.replicas`.
+    /// do not set `min.insync.replicas`. The `silent` nodes do not count as in sync.
     pub fn stop_effects(
         &self,
         node: BrokerId,
+        silent: &[BrokerId],
         default_min_isr: Option<usize>,
     ) -> Vec<(&Topic, PartitionId, StopEffect)> {
+        let mut down = silent.to_vec();
+        down.push(node);
         let mut effects = Vec::new();
         for topic in self.topics() {
             let min_isr = self.min_insync_replicas_or(topic.name(), default_min_isr);
             for (index, partition) in topic.indexed_partitions().filter(|(_, p)| p.isr().contains(&node)) {
-                let replicas = partition.replication_factor();
-                let effect = StopEffect::of(partition.isr().len(), replicas, min_isr.of(replicas));
+                let effect = StopEffect::without(&down, partition, min_isr);
                 effects.extend(effect.map(|effect| (topic, index, effect)));
             }
         }

@@ -27,7 +27,11 @@ pub fn rack_problem(loss: &RackLoss) -> Option<String> {
         partitions(loss.offline, "would be offline"),
         partitions(loss.under_min_isr, "would be below min.insync.replicas"),
     ];
-    (!loss.is_survived()).then(|| format!("Without rack {}, {}.", loss.rack, join(effects.iter().flatten(), ", and ")))
+    let lost = match loss.rack.as_str() {
+        "" => "the nodes that have no broker.rack".to_owned(),
+        rack => format!("rack {rack}"),
+    };
+    (!loss.is_survived()).then(|| format!("Without {lost}, {}.", join(effects.iter().flatten(), ", and ")))
 }
 
 /// Returns a sentence for each reason why the controller has not created replicas that the cluster should have.

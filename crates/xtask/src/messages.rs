@@ -35,6 +35,8 @@ const OTHER_MESSAGES: &[(&str, &[&str])] = &[
 /// Chronik's own tagged fields, as (message, struct, field definition). The first tag is "CH" in ASCII, far above
 /// Kafka's tags.
 const PRIVATE_FIELDS: &[(&str, &str, &str)] = &[
+    ("ApiVersionsRequest", "ApiVersionsRequest", "include_responder_id, with_include_responder_id: bool, tag 0x4348"),
+    ("ApiVersionsResponse", "ApiVersionsResponse", "responder_id, with_responder_id: i32 = -1, tag 0x4348"),
     ("FetchResponse", "PartitionData", "clean_offset, with_clean_offset: i64 = -1, tag 0x4348"),
     ("DescribeQuorumRequest", "DescribeQuorumRequest", "include_redundancy, with_include_redundancy: bool, tag 0x4348"),
     ("DescribeQuorumResponse", "DescribeQuorumResponse", "redundancy, with_redundancy: Bytes, tag 0x4348"),

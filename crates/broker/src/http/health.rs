@@ -4,8 +4,9 @@ use std::fmt::Write as _;
 use std::sync::atomic::Ordering;
 
 use axum::http::StatusCode;
-use chronik_metadata::availability::{MAJORITY_LOST, keeps_majority};
+use chronik_metadata::availability::{MAJORITY_LOST, MAX_SILENCE_MS, keeps_majority};
 use chronik_metadata::record::QuorumMember;
+use chronik_protocol::types::BrokerId;
 
 use super::MonitoredBroker;
 
@@ -57,15 +58,24 @@ pub(super) async fn stop_safety(broker: &MonitoredBroker) -> (StatusCode, String
     if !is_standalone && let Err(error) = broker.controller.catch_up().await {
         return (StatusCode::SERVICE_UNAVAILABLE, format!("cannot confirm that the metadata is current: {error}\n"));
     }
+    let members = if is_standalone { Ok(Vec::new()) } else { broker.controller.members().await };
+    let members = match members {
+        Ok(members) => members,
+        Err(error) => return (StatusCode::SERVICE_UNAVAILABLE, format!("cannot tell which nodes are up: {error}\n")),
+    };
+    let silent = members.iter().filter(|member| member.silent_ms.is_some_and(|ms| ms > MAX_SILENCE_MS));
+    let silent: Vec<_> = silent.map(|member| member.node_id).collect();
+
     let (image, node_id) = (broker.controller.image(), broker.settings.node_id());
     let voters = image.quorum().filter(|member| member.role == QuorumMember::VOTER).map(QuorumMember::node_id);
-    let voters: Vec<_> = voters.map(|id| (id, image.node(id).is_some_and(|voter| !voter.fenced))).collect();
+    let is_running = |id: BrokerId| !silent.contains(&id) && image.node(id).is_some_and(|voter| !voter.fenced);
+    let voters: Vec<_> = voters.map(|id| (id, is_running(id))).collect();
     let mut body = String::new();
     // Writing to a `String` cannot fail.
     if !keeps_majority(&voters, node_id) {
         let _ = writeln!(body, "the cluster {MAJORITY_LOST}");
     }
-    let effects = image.stop_effects(node_id, broker.settings.config().min_insync_replicas);
+    let effects = image.stop_effects(node_id, &silent, broker.settings.config().min_insync_replicas);
     for (topic, index, effect) in effects.iter().take(MAX_NAMED_PARTITIONS) {
         let _ = writeln!(body, "{}-{index} {effect}", topic.name());
     }

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info, warn};
 
 use super::joining::{JoiningNode, member_addresses};
+use super::pauses::PauseDetector;
 use crate::directory::DataDir;
 use crate::error::with_rejoin_instructions;
 use crate::partitions::Partitions;
@@ -60,6 +61,7 @@ pub(crate) struct BrokerLifecycle {
     pub(crate) heartbeat_interval: Duration,
     pub(crate) dir: Arc<DataDir>,
     pub(crate) state: SharedState,
+    pub(crate) pauses: Arc<PauseDetector>,
     /// Whether the last heartbeat response has asked for reports of the disk space.
     pub(crate) wants_disk_report: watch::Sender<bool>,
 }
@@ -98,7 +100,9 @@ impl BrokerLifecycle {
                     .wait_for(|image| lifecycle.node.is_member(image))
                     .await;
                 let (heartbeats, reports) = (lifecycle.send_heartbeats(), lifecycle.report_logs());
-                tokio::join!(biased; heartbeats, lifecycle.watch_for_isolation(), reports, lifecycle.store_members());
+                let isolation = lifecycle.watch_for_isolation();
+                let pauses = lifecycle.watch_for_pauses();
+                tokio::join!(biased; heartbeats, isolation, reports, lifecycle.store_members(), pauses);
             };
             tokio::join!(biased; lifecycle.watch_for_removal(), run, lifecycle.report_disk_space());
         };

@@ -8,6 +8,7 @@ mod joining;
 mod log_reports;
 mod manager;
 mod min_insync_replicas;
+mod pauses;
 mod registration;
 
 pub(crate) use advertised::{AdvertisedEndpoints, NodeEndpoint};
@@ -16,4 +17,5 @@ pub(crate) use initial_users::create_initial_users;
 pub(crate) use joining::{JoiningNode, Membership, resolve_membership};
 pub(crate) use manager::BrokerLifecycle;
 pub(crate) use min_insync_replicas::publish_min_insync_replicas;
+pub(crate) use pauses::PauseDetector;
 pub(crate) use registration::{BrokerEpochs, Registration, quorum_address};

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -20,6 +19,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::{debug, warn};
 
 use super::dialer::Dialer;
+use super::exits::PortEvidence;
 use super::{Peers, TrafficClass};
 
 /// Maximum number of requests waiting to be sent. Further requests fail immediately.
@@ -45,9 +45,7 @@ pub(super) struct AddressStatus {
     /// The signal for all links to reconnect, sent if a request on one of them times out. It is needed because a TCP
     /// connection can stay stalled long after a network partition has healed.
     lost: watch::Sender<()>,
-    /// Whether the last connection attempt was refused because the port was closed, or found no host after the node
-    /// had closed the previous connection. The address of a killed container disappears with its process.
-    pub is_refused: AtomicBool,
+    pub port: Mutex<PortEvidence>,
     /// The directory ID of the node that the Raft link is connected to, or `None` if it has no working connection.
     pub connected_to: Mutex<Option<Uuid>>,
 }
@@ -117,18 +115,13 @@ impl LinkTask {
     /// Connects and sends queued requests until the `Link` is dropped.
     async fn run(mut self) {
         let mut not_before = Instant::now();
-        let mut was_closed_by_peer = false;
         while let Some(first) = self.inbox.recv().await {
             if Instant::now() < not_before {
                 first.fail(SubmitError::NotController);
                 continue;
             }
             let stream = self.dialer.connect(&self.address).await;
-            let is_refused = stream.as_ref().is_err_and(|error| match error.kind() {
-                io::ErrorKind::TimedOut | io::ErrorKind::HostUnreachable => was_closed_by_peer,
-                kind => kind == io::ErrorKind::ConnectionRefused,
-            });
-            self.status.is_refused.store(is_refused, Ordering::Relaxed);
+            self.status.port.lock().on_connect(stream.as_ref().err().map(io::Error::kind), Instant::now());
             match stream {
                 Ok(stream) => {
                     // Unsent data is discarded on close, because a request that was reported as lost must not take
@@ -141,8 +134,6 @@ impl LinkTask {
                     }
                     self.connections += 1;
                     let close_reason = self.run_connection(stream, first).await;
-                    was_closed_by_peer =
-                        matches!(close_reason.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset);
                     debug!(node = %self.address, "inter-node connection closed: {close_reason}");
                 }
                 Err(error) => {
@@ -197,7 +188,8 @@ impl LinkTask {
         }
         push(first, &mut output, &mut in_flight);
         let (mut lost, mut needs_flush) = (self.status.lost.subscribe(), false);
-        let close_reason = loop {
+        let mut responded_at = None;
+        let close_reason: io::Error = loop {
             if is_raft && let Ok(Ok(response)) = announced.try_recv() {
                 *self.status.connected_to.lock() = DiscoveryInfo::decode(&response).map(|info| info.directory_id);
             }
@@ -206,7 +198,11 @@ impl LinkTask {
                 biased;
                 read = reader.read_buf(&mut input) => match read {
                     Ok(0) => break io::ErrorKind::UnexpectedEof.into(),
-                    Ok(_) => if let Err(error) = dispatch_responses(&mut input, &mut in_flight) { break error },
+                    Ok(_) => {
+                        responded_at = Some(Instant::now());
+                        self.status.port.lock().on_response();
+                        if let Err(error) = dispatch_responses(&mut input, &mut in_flight) { break error }
+                    }
                     Err(error) => break error,
                 },
                 written = write(&mut writer, &mut output, &mut needs_flush), if output.has_remaining() || needs_flush => {
@@ -223,6 +219,11 @@ impl LinkTask {
                 }
             }
         };
+        if let Some(responded_at) = responded_at
+            && matches!(close_reason.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)
+        {
+            self.status.port.lock().on_closed_by_peer(responded_at, Instant::now());
+        }
         if is_raft {
             *self.status.connected_to.lock() = None;
         }

@@ -27,6 +27,7 @@ use chronik_env::net::BoxFuture;
 use chronik_metadata::Image;
 use chronik_metadata::record::QuorumMember;
 use chronik_protocol::Uuid;
+use chronik_protocol::messages::ApiVersionsRequest;
 use chronik_protocol::peer::{Chunk, PeerRequest, PeerRequestType};
 use chronik_protocol::types::{BrokerId, Offset};
 use chronik_quorum::log::raft::{self, OutgoingMessage};
@@ -181,6 +182,25 @@ impl Peers {
         self.broker_dialer.0.connect(&address).await.map(Connection::new)
     }
 
+    /// Connects like [`Peers::connect`], and waits up to `io_timeout` for the node at that address to identify itself.
+    /// Fails if it is not `broker`.
+    pub(crate) async fn connect_verified(&self, broker: BrokerId, io_timeout: Duration) -> io::Result<Connection> {
+        const FIRST_WITH_TAGGED_FIELDS: i16 = 3;
+        let request = ApiVersionsRequest::default()
+            .with_client_software_name("chronik".into())
+            .with_client_software_version("node".into())
+            .with_include_responder_id(true);
+        let mut connection = self.connect(broker).await?;
+        let responder = connection.send_request(&request, FIRST_WITH_TAGGED_FIELDS, io_timeout).await?.responder_id;
+        if responder != broker.0 {
+            return Err(io::Error::other(format!(
+                "the address of broker {broker} leads to node {responder}; check advertised.listeners on broker \
+                 {broker}"
+            )));
+        }
+        Ok(connection)
+    }
+
     /// Returns false if the last DNS lookup for a broker's inter-broker listener failed.
     pub(crate) fn is_resolved(&self, broker: BrokerId) -> bool {
         self.inter_broker_address(broker).is_none_or(|address| !self.resolver.has_failed(&address.host))
@@ -315,7 +335,10 @@ impl Peers {
             PeerRequestType::Relay => Ok(Bytes::new()),
             PeerRequestType::Report => return self.serve_report(request.body),
             PeerRequestType::Poll => match self.polling.serve(&request.body) {
-                Ok(response) => return Box::pin(async move { Ok(response.await) }),
+                Ok(response) => {
+                    self.exits.on_poll(&request.body, connection);
+                    return Box::pin(async move { Ok(response.await) });
+                }
                 Err(reason) => Err(reason),
             },
             kind => {

@@ -205,6 +205,7 @@ impl Node {
                 fetch_sessions: fetch_sessions.clone(),
                 throttle: ReplicationThrottle::new(ThrottleSide::Leader, settings.clone()),
                 producer_ids: ProducerIds::new(controller.clone(), BrokerId(config.node_id), broker_epoch),
+                pauses: Arc::default(),
                 timestamp_searches: Arc::new(tokio::sync::Semaphore::new(MAX_TIMESTAMP_SEARCHES)),
                 responses: responses.clone(),
                 metrics: metrics.clone(),
@@ -287,6 +288,7 @@ impl Node {
             broker_epoch,
             heartbeat_interval: Duration::from_millis(config.broker_heartbeat_interval_ms).min(MAX_HEARTBEAT_INTERVAL),
             wants_disk_report: Default::default(),
+            pauses: api.data.pauses.clone(),
             dir: dir.clone(),
             state: state.clone(),
         });
@@ -326,6 +328,7 @@ impl Components {
         };
         repairer.start(stop.clone());
         maintenance::start_disk_check(&self.maintenance);
+        self.lifecycle.probes.start(settings.node_id(), stop);
         self.lifecycle.start(stop.clone());
     }
 

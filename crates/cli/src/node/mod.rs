@@ -9,7 +9,7 @@ use chronik_views::replicas::{partitions, reports_drained};
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
 
-use crate::cluster::no_controller;
+use crate::cluster::{known_log_end, no_controller};
 use crate::common::CommonArgs;
 use crate::error::CliError;
 use crate::report::{Output, Report};
@@ -83,8 +83,8 @@ async fn list(client: &mut Client, output: Output) -> Result<(), CliError> {
             json!(member.map(|member| if member.is_voter { "voter" } else { "observer" })),
             json!(id == quorum.leader_id),
             json!(state),
-            json!(member.and_then(|member| member.log_end_offset)),
-            json!(member.and_then(|member| quorum.lag(member))),
+            json!(member.and_then(known_log_end)),
+            json!(member.and_then(|member| known_log_end(member).and(quorum.lag(member)))),
             json!(partitions(&metadata).filter(|(_, partition)| partition.leader == id).count()),
             json!(partitions(&metadata).filter(|(_, partition)| partition.replicas.contains(&id)).count()),
         ]);

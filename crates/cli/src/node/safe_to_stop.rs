@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use chronik_client::{Client, ClientError, QuorumMember, Resource, ResourceType};
-use chronik_metadata::availability::{MAJORITY_LOST, StopEffect, keeps_majority};
-use chronik_metadata::image::MIN_INSYNC_REPLICAS;
+use chronik_client::{Client, QuorumMember};
+use chronik_metadata::availability::{MAJORITY_LOST, MAX_SILENCE_MS, StopEffect, keeps_majority};
 use chronik_protocol::types::BrokerId;
 use chronik_views::NODE_QUERY_TIMEOUT;
 use chronik_views::replicas::{log_sizes, stored_topics};
@@ -15,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::common::parse_duration;
 use crate::error::CliError;
+use crate::min_isr::min_insync_replicas;
 use crate::report::{Output, Report, print_line};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -56,7 +56,9 @@ impl SafeToStop {
             return Err(CliError::Failed(format!("node {id} does not exist; `chronik node list` shows all nodes")));
         }
         let mut report = Report::new(&["topic", "partition"]);
+        let silent = silent_nodes(&quorum.members);
         let is_running = |voter: &QuorumMember| match nodes.iter().find(|node| node.id == voter.node_id) {
+            _ if silent.contains(&voter.node_id) => false,
             Some(broker) => !broker.is_fenced,
             None => voter.is_unfenced(),
         };
@@ -83,7 +85,8 @@ impl SafeToStop {
                 let reassignment = moving.iter().find(|r| r.topic == topic.name && r.partition == partition.index);
                 let adding = reassignment.map_or(0, |reassignment| reassignment.adding.len());
                 let replication_factor = partition.replicas.len().saturating_sub(adding);
-                if let Some(effect) = StopEffect::of(partition.isr.len(), replication_factor, min_isr) {
+                let in_sync = partition.isr.iter().filter(|id| **id == self.id || !silent.contains(*id)).count();
+                if let Some(effect) = StopEffect::of(in_sync, replication_factor, min_isr) {
                     let cells = vec![json!(topic.name), json!(partition.index)];
                     report.add_failure(cells, &format!("the partition {effect}"));
                 }
@@ -93,9 +96,9 @@ impl SafeToStop {
     }
 }
 
-async fn min_insync_replicas(client: &mut Client, topic: &str) -> Result<usize, ClientError> {
-    let resource = Resource { kind: ResourceType::Topic, name: topic.to_owned() };
-    let configs = client.describe_configs(&resource, Some(&[MIN_INSYNC_REPLICAS.to_owned()])).await?;
-    let value = configs.iter().find_map(|config| config.value.as_deref()?.trim().parse().ok());
-    value.ok_or(ClientError::IncompleteResponse("DescribeConfigs"))
+/// Returns the nodes from which the active controller has not heard recently. Its own fetch time is the current time.
+fn silent_nodes(members: &[QuorumMember]) -> BTreeSet<i32> {
+    let now_ms = members.iter().filter_map(|member| member.last_fetch_ms).max().unwrap_or(0);
+    let is_silent = |at_ms: i64| now_ms.abs_diff(at_ms) > MAX_SILENCE_MS;
+    members.iter().filter(|member| member.last_fetch_ms.is_some_and(is_silent)).map(|member| member.node_id).collect()
 }

@@ -27,7 +27,7 @@ pub struct Redundancy {
 /// The state that the cluster would be in if all nodes of one rack stopped now.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct RackLoss {
-    /// The value of `broker.rack`.
+    /// The value of `broker.rack`, or an empty string for the group of nodes without a rack.
     #[prost(string, tag = "1")]
     pub rack: String,
     /// Whether a majority of the voters is unfenced and in other racks.
@@ -86,13 +86,15 @@ impl WithheldMoves {
 }
 
 impl Image {
-    /// Returns the effect of losing each rack, in order of name. It is empty if no node has a rack.
+    /// Returns the effect of losing each rack, in order of name. It is empty if no node has a rack. Otherwise the
+    /// nodes without a rack count as one more rack, because they may all be in the same place.
     pub fn rack_losses(&self) -> Vec<RackLoss> {
         let mut racks = BTreeMap::<&str, Vec<BrokerId>>::new();
         for node in self.nodes() {
-            if let Some(rack) = &node.rack {
-                racks.entry(rack).or_default().push(node.id);
-            }
+            racks.entry(node.rack.as_deref().unwrap_or_default()).or_default().push(node.id);
+        }
+        if racks.keys().all(|rack| rack.is_empty()) {
+            return Vec::new();
         }
         racks.into_iter().map(|(rack, nodes)| self.rack_loss(rack, &nodes)).collect()
     }

@@ -170,13 +170,19 @@ impl EntryBuilder<'_> {
         let avoided: BTreeSet<_> = ids.filter(|id| self.should_avoid_leading(*id)).collect();
         let may_move =
             |partition: &Partition| avoided.contains(&partition.leader) || self.reachability.has_broken_links();
+        let are_silent = |ids: &[BrokerId]| ids.iter().all(|id| self.reachability.is_silent(*id));
         let max_bytes = self.max_batch_bytes();
         let compares_logs = self.image.supports(Feature::LogReports) && !is_injected(Fault::ElectionIgnoresLogs);
         let (mut records, mut bytes) = (Vec::new(), 0);
         for topic in self.image.topics() {
             for (index, partition) in topic.indexed_partitions() {
                 let isr = updated_isr(partition, &unfenced, compares_logs);
-                let isr = isr.or_else(|| self.image.isr_without(topic, partition, spared));
+                // Silent followers may be dead. They enter the ELR with their leader, so the first to return can lead.
+                let has_no_successor =
+                    |isr: &[BrokerId]| partition.leader >= 0 && !isr.contains(&partition.leader) && are_silent(isr);
+                let isr = isr.map(|isr| if compares_logs && has_no_successor(&isr) { Vec::new() } else { isr });
+                let isr =
+                    isr.or_else(|| self.image.isr_without(topic, partition, spared).filter(|isr| !are_silent(isr)));
                 let isr = isr.or_else(|| may_move(partition).then(|| self.handover_isr(topic, partition))?);
                 let can_complete =
                     || partition.is_reassigning() && ReplicaAssignment::from_partition(partition).can_complete();

@@ -241,8 +241,7 @@ impl Controller {
         committed: &Image,
         heartbeat: BrokerHeartbeat,
     ) -> Result<HeartbeatResponse, HeartbeatError> {
-        let is_unreachable = self.reachability.is_unreachable(heartbeat.broker_id);
-        let response = self.sessions.heartbeat(now_ms, committed, heartbeat, is_unreachable)?;
+        let response = self.sessions.heartbeat(now_ms, committed, heartbeat, &self.reachability)?;
         Ok(HeartbeatResponse { wants_disk_report: self.wants_disk_reports(), ..response })
     }
 
@@ -284,12 +283,15 @@ impl Controller {
             !to_unfence.is_empty() || !to_fence.is_empty() || handing_over != self.handing_over;
         self.handing_over = handing_over;
         self.needs_partition_scan |= std::mem::take(&mut self.sessions.spared.needs_partition_scan);
-        let healthy = self.sessions.healthy_nodes(&self.pending_image);
         let lost = replacement_timeout_ms(&self.pending_image, &self.config)
             .map(|timeout_ms| self.sessions.lost_nodes(now_ms, &self.pending_image, timeout_ms))
             .unwrap_or_default();
         let timeout_ms = self.config.broker_session_timeout_ms;
-        self.needs_partition_scan |= self.reachability.update(now_ms, timeout_ms, &self.pending_image, &self.sessions);
+        if self.reachability.update(now_ms, timeout_ms, &self.pending_image, &self.sessions) {
+            self.needs_partition_scan = true;
+            self.unclean_recovery.recheck_all();
+        }
+        let healthy = self.sessions.healthy_nodes(&self.pending_image, &self.reachability);
         self.unclean_recovery.update(now_ms, self.sessions.statuses(&self.pending_image));
         let mut builder = EntryBuilder::new(
             std::mem::take(&mut self.pending_image),

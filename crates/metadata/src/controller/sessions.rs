@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_protocol::types::{BrokerId, Offset};
 
 use super::bad_disks::SparedBrokers;
+use super::reachability::Reachability;
 use crate::error::HeartbeatError;
 use crate::image::{Broker, Fingerprint, Image, Partition};
 use crate::request::{BrokerHeartbeat, DiskState, HeartbeatResponse, SyncLatency};
@@ -196,7 +197,7 @@ impl BrokerSessions {
         now_ms: u64,
         committed: &Image,
         heartbeat: BrokerHeartbeat,
-        is_unreachable: bool,
+        reachability: &Reachability,
     ) -> Result<HeartbeatResponse, HeartbeatError> {
         let BrokerHeartbeat { broker_id, broker_epoch, metadata_offset, want_shut_down, fingerprint, .. } = heartbeat;
         let broker = committed.node(broker_id).ok_or(HeartbeatError::UnknownBroker(broker_id))?;
@@ -221,11 +222,11 @@ impl BrokerSessions {
         Ok(HeartbeatResponse {
             majority_fingerprint,
             is_fenced_for_disk: bad_disks.contains(&broker_id) && !is_spared,
-            next_controller: must_resign.then(|| self.healthy_voter(committed)).flatten(),
+            next_controller: must_resign.then(|| self.healthy_voter(committed, reachability)).flatten(),
             wants_disk_report: false,
             is_caught_up: metadata_offset >= broker_epoch,
             is_fenced: broker.fenced,
-            is_unreachable,
+            is_unreachable: reachability.is_unreachable(broker_id),
             should_shut_down: shutdown_offset.is_some_and(|offset| self.all_have_applied(committed, offset)),
         })
     }
@@ -295,13 +296,15 @@ impl BrokerSessions {
         outnumbered(false).chain(outnumbered(true)).collect()
     }
 
-    /// Returns the nodes that can take on more work: they are unfenced, alive, not stopping, and have a good disk.
-    pub fn healthy_nodes(&self, image: &Image) -> BTreeSet<BrokerId> {
+    /// Returns the nodes that can take on more work: they are unfenced, alive, reachable for other brokers, not
+    /// stopping, and have a good disk.
+    pub fn healthy_nodes(&self, image: &Image, reachability: &Reachability) -> BTreeSet<BrokerId> {
         let is_fit = |session: &BrokerSession| {
             session.disk_state() == DiskState::Writable && session.shutdown_requested_ms.is_none()
         };
         let unfenced = image.nodes().filter(|node| !node.fenced).map(|node| node.id);
-        unfenced.filter(|id| self.is_alive(image, *id) && self.by_broker.get(id).is_none_or(is_fit)).collect()
+        let reachable = unfenced.filter(|id| !reachability.is_unreachable(*id));
+        reachable.filter(|id| self.is_alive(image, *id) && self.by_broker.get(id).is_none_or(is_fit)).collect()
     }
 
     /// Returns the time in milliseconds since a broker's last heartbeat.
@@ -309,8 +312,8 @@ impl BrokerSessions {
         self.by_broker.get(&broker_id).map_or(u64::MAX, |session| now_ms.saturating_sub(session.last_contact_ms))
     }
 
-    fn healthy_voter(&self, image: &Image) -> Option<BrokerId> {
-        let healthy = self.healthy_nodes(image);
+    fn healthy_voter(&self, image: &Image, reachability: &Reachability) -> Option<BrokerId> {
+        let healthy = self.healthy_nodes(image, reachability);
         image
             .voters()
             .filter(|voter| image.may_vote(voter))
@@ -420,6 +423,7 @@ impl BrokerSessions {
         {
             transitions.to_fence.retain(|id| !unexpired.contains(id));
         }
+        self.postpone_shutdowns(now_ms, image, &mut transitions);
         // A bad disk can be compared with the others only after they have been reported, so until then a new controller
         // leaves its broker fenced.
         if image.nodes().any(|broker| !broker.fenced && self.last_heartbeat(broker.id).is_none()) {
@@ -428,6 +432,31 @@ impl BrokerSessions {
             transitions.to_unfence.retain(|id| !self.last_heartbeat(*id).is_some_and(has_bad_disk));
         }
         transitions
+    }
+
+    /// Keeps a stopping follower unfenced, for at most a session timeout, if it would leave a silent leader's ISR to
+    /// silent brokers without entering the ELR. The partition would stay offline if those brokers are dead.
+    fn postpone_shutdowns(&self, now_ms: u64, image: &Image, transitions: &mut BrokerTransitions) {
+        let to_fence = &transitions.to_fence;
+        let is_silent = |id: BrokerId| self.unreachable.contains(&id) && !to_fence.contains(&id);
+        let is_needed = |follower: &BrokerId| {
+            image.topics().any(|topic| {
+                topic.partitions().iter().any(|partition| {
+                    is_silent(partition.leader)
+                        && partition.isr().contains(follower)
+                        && partition.isr().iter().all(|id| is_silent(*id) || to_fence.contains(id))
+                        && image.is_writable_without(topic, partition, to_fence)
+                })
+            })
+        };
+        let may_wait = |id: &BrokerId| {
+            let requested_ms = self.by_broker.get(id).and_then(|session| session.shutdown_requested_ms);
+            !self.unreachable.is_empty() && requested_ms.is_some_and(|since_ms| now_ms < since_ms + self.timeout_ms)
+        };
+        let postponed: Vec<BrokerId> = to_fence.iter().copied().filter(may_wait).filter(is_needed).collect();
+        transitions.to_fence.retain(|id| !postponed.contains(id));
+        transitions.handing_over.extend(postponed);
+        transitions.handing_over.sort();
     }
 
     /// Returns whether the brokers in `to_fence` can leave their ISRs before their sessions expire. After a full

@@ -124,11 +124,14 @@ impl UncleanRecovery {
                 continue;
             };
             let min_isr = builder.min_insync_replicas_of(topic.name());
+            // A silent ELR member may resume with all committed records until its session expires.
+            let may_resume = partition.elr().iter().any(|id| builder.reachability.is_silent(*id));
             let rules = ElectionRules {
                 min_insync_replicas: min_isr.of(partition.replication_factor()),
                 timeout_ms: config.unclean_recovery_timeout_ms,
-                allows_unclean: dynamic_setting(&builder.image, topic.name(), node_id)
-                    .unwrap_or(config.unclean_leader_election_enable),
+                allows_unclean: !may_resume
+                    && dynamic_setting(&builder.image, topic.name(), node_id)
+                        .unwrap_or(config.unclean_leader_election_enable),
             };
             let mut replicas = builder.describe_replicas(partition, reports, &self.brokers);
             let choice = match partition.leader < 0 {

@@ -41,7 +41,7 @@ pub struct BrokerHeartbeat {
 pub struct UnreachableBroker {
     /// The broker ID.
     pub id: BrokerId,
-    /// False if the last DNS lookup of the broker's host name failed.
+    /// False if the last DNS lookup of the broker's host name failed, or may have returned its previous address.
     pub is_resolved: bool,
 }
 

@@ -18,6 +18,8 @@ struct Fixture {
     now_ms: u64,
     /// The brokers that send no heartbeats, with the Raft leader's view of them.
     absent: Vec<RaftContact>,
+    /// The broker that requests a controlled shutdown.
+    stopping: Option<i32>,
 }
 
 impl Fixture {
@@ -25,7 +27,7 @@ impl Fixture {
         let mut controller = with_brokers(1, 4, false);
         let assignments = vec![(PartitionId(0), BrokerId::from_integers(replicas))];
         create_topic(&mut controller, NewTopic { assignments, ..new_topic("t", -1, -1) });
-        Fixture { controller, now_ms: 0, absent: Vec::new() }
+        Fixture { controller, now_ms: 0, absent: Vec::new(), stopping: None }
     }
 
     /// Advances time while the first broker of each pair cannot connect to the second. Returns the brokers that were
@@ -39,8 +41,10 @@ impl Fixture {
             for id in (1..=4).filter(|id| self.absent.iter().all(|absent| absent.node_id != *id)) {
                 let targets = broken.iter().filter(|(from, _)| *from == id);
                 let targets = targets.map(|(_, to)| UnreachableBroker { id: BrokerId(*to), is_resolved: true });
+                let want_shut_down = self.stopping == Some(id);
                 let report = |image: &Image| BrokerHeartbeat {
                     unreachable_brokers: targets.clone().collect(),
+                    want_shut_down,
                     ..heartbeat(id)(image)
                 };
                 let response = send_heartbeat(&mut self.controller, self.now_ms, report);
@@ -168,5 +172,75 @@ fn elr_member_takes_over_only_with_a_verified_log() {
         cluster.report_log(3, trust);
         cluster.run(60_000, TO_LEADER);
         assert_eq!(cluster.partition().leader, leader);
+    }
+}
+
+#[test]
+fn stopping_leader_and_its_silent_follower_both_stay_eligible() {
+    for (returning, absent) in [(2, silent(3)), (3, exited(2))] {
+        let mut cluster = Fixture::new(&[2, 3]);
+        cluster.absent = vec![silent(3)];
+        cluster.stopping = Some(2);
+        cluster.run(1_500, &[]);
+        assert_eq!(cluster.partition().elr(), [2, 3]);
+        cluster.absent = vec![absent];
+        cluster.stopping = None;
+        cluster.report_log(returning, LogTrust::Trusted);
+        cluster.run(500, &[]);
+        assert_eq!(cluster.partition().leader, returning);
+    }
+}
+
+#[test]
+fn stopping_follower_stays_in_the_isr_until_its_silent_leader_resumes_or_is_fenced() {
+    for resumes in [true, false] {
+        let mut cluster = Fixture::new(&[2, 3]);
+        cluster.absent = vec![silent(2)];
+        cluster.run(2_000, &[]);
+        cluster.stopping = Some(3);
+        cluster.run(2_000, &[]);
+        assert_eq!(cluster.partition().isr(), [2, 3]);
+        if resumes {
+            cluster.absent.clear();
+            cluster.run(500, &[]);
+            assert_eq!(cluster.partition().isr(), [2]);
+        } else {
+            cluster.run(SESSION_MS, &[]);
+            assert_eq!(cluster.partition().elr(), [2, 3]);
+        }
+    }
+}
+
+#[test]
+fn unclean_election_waits_for_the_session_of_a_silent_elr_member() {
+    let mut cluster = Fixture::new(&[2, 3, 4]);
+    let enable = set_configs(ConfigResource::Broker(None), &[("unclean.leader.election.enable", Some("true"))]);
+    cluster.controller.handle(1, enable);
+    cluster.set_isr(&[2, 3]);
+    cluster.absent = vec![silent(3)];
+    cluster.stopping = Some(2);
+    cluster.run(1_500, &[]);
+    cluster.report_log(4, LogTrust::Trusted);
+    cluster.run(SESSION_MS - 2_000, &[]);
+    assert_eq!(cluster.partition().leader, -1);
+    cluster.run(1_000, &[]);
+    assert_eq!(cluster.partition().leader, 4);
+}
+
+#[test]
+fn unreachable_broker_receives_no_replacement_replicas() {
+    let mut cluster = Fixture::new(&[1, 3, 4]);
+    let timeout = set_configs(ConfigResource::Broker(None), &[("broker.replacement.timeout.ms", Some("20000"))]);
+    cluster.controller.handle(1, timeout);
+    cluster.absent = vec![exited(4)];
+    for broken in [&[(1, 2), (3, 2)][..], &[]] {
+        for _ in 0..60 {
+            cluster.run(1_000, broken);
+            for id in 1..=3 {
+                let report = disk_report(cluster.controller.pending_image(), BrokerId(id), 1_000);
+                cluster.controller.handle(1, report);
+            }
+        }
+        assert_eq!(cluster.partition().has_replica_on(BrokerId(2)), broken.is_empty());
     }
 }

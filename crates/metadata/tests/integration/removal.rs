@@ -449,6 +449,15 @@ fn voters_are_spread_if_nodes_start_rack_by_rack() {
 }
 
 #[test]
+fn nodes_without_a_rack_are_reported_as_one_rack() {
+    for (racks, groups, survives) in [("", 0, true), ("a", 2, false), ("ab", 3, true)] {
+        let mut cluster = Cluster::in_racks(3, racks);
+        cluster.settle();
+        assert_eq!((cluster.image().rack_losses().len(), cluster.survives_rack_loss()), (groups, survives), "{racks}");
+    }
+}
+
+#[test]
 fn lost_voter_is_replaced_in_its_rack_and_a_lost_rack_keeps_a_vote() {
     let mut cluster = Cluster::in_racks(9, "aaabbbccc");
     cluster.replace_quickly();

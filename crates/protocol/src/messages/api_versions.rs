@@ -9,6 +9,7 @@ message! {
     ApiVersionsRequest {
         client_software_name, with_client_software_name: StrBytes, versions [3..] ignorable;
         client_software_version, with_client_software_version: StrBytes, versions [3..] ignorable;
+        include_responder_id, with_include_responder_id: bool, tag 0x4348;
     }
 }
 
@@ -22,6 +23,7 @@ message! {
         finalized_features_epoch, with_finalized_features_epoch: i64 = -1, versions [3..], tag 1;
         finalized_features, with_finalized_features: Vec<FinalizedFeatureKey>, versions [3..], tag 2;
         zk_migration_ready, with_zk_migration_ready: bool, versions [3..], tag 3;
+        responder_id, with_responder_id: i32 = -1, tag 0x4348;
     }
     ApiVersion {
         api_key, with_api_key: i16;

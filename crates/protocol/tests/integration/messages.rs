@@ -16,7 +16,9 @@ use chronik_protocol::{Decodable, Encodable, ProtoError, with_all_messages};
 use crate::records_support::from_hex;
 
 /// The fields that Kafka 4 lacks: Chronik's tagged fields, and those of ListOffsets v0.
-const PRIVATE_FIELDS: [&str; 10] = [
+const PRIVATE_FIELDS: [&str; 12] = [
+    ".includeresponderid",
+    ".responderid",
     ".cleanoffset",
     ".replicaimage",
     ".includeredundancy",

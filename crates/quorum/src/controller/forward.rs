@@ -179,6 +179,7 @@ mod tests {
             \xabfingerprint\xc0\xa8withheld\x83\xa9no_broker\x05\xa4rack\x06\xaadisk_space\x07";
         let member: crate::MemberState = decode(bytes).expect("the state is valid");
         assert_eq!(encode(&member), bytes[..]);
+        assert!(encode(&crate::MemberState { silent_ms: Some(8), ..member }).ends_with(b"\xa9silent_ms\x08"));
     }
 
     #[test]

@@ -189,6 +189,9 @@ pub struct MemberState {
     pub fingerprint: Option<Fingerprint>,
     /// The automatic reassignments that the member is withholding, if it is the active controller.
     pub withheld: Option<WithheldMoves>,
+    /// See [`crate::MemberProgress::silent_ms`]. `None` if unknown, or if the member is the active controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silent_ms: Option<u64>,
 }
 
 pub(crate) type Reply = oneshot::Sender<Result<Response, SubmitError>>;

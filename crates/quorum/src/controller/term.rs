@@ -262,6 +262,7 @@ impl ActiveController {
                 applied,
                 fingerprint: heartbeat.and_then(|heartbeat| heartbeat.fingerprint),
                 withheld: (image.controller() == Some(node_id)).then(|| self.controller.withheld_moves()),
+                silent_ms: progress.filter(|_| image.controller() != Some(node_id)).map(|status| status.silent_ms),
             }
         };
         image.quorum().map(state).collect()

@@ -9,8 +9,10 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use chronik_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 
-use super::Context;
+use super::{Context, Services};
+use crate::authorization::is_node;
 use crate::handlers::prelude::*;
+use crate::origin::Origin;
 
 pub(crate) const KEY: i16 = ApiVersionsRequest::KEY;
 
@@ -23,10 +25,16 @@ const FEATURE_LEVEL_NAME: &str = "chronik.feature.level";
 
 define_api! {
     ApiVersionsRequest => handle;
-    handled_by: AnyBroker, listeners: All, scheduling: Sequential, reads: Local, throttling: Always,
+    handled_by: AnyBroker, listeners: All, scheduling: Sequential, reads: Local, throttling: Unless(is_from_follower),
     // Clients send ApiVersions before they authenticate.
     permission: "", guard: allow_all,
     cost: |_, _| cost::PROPORTIONAL, audit: None,
+}
+
+/// Returns whether a follower is verifying its connection. Client quotas must not delay replication.
+fn is_from_follower(broker: &Services, origin: &Origin, request: &ApiVersionsRequest) -> bool {
+    let config = broker.settings.config();
+    request.include_responder_id && is_node(&config, &broker.controller.image(), &config.inter_broker.brokers, origin)
 }
 
 fn handle(cx: &Context<'_>, request: ApiVersionsRequest) -> ApiVersionsResponse {
@@ -39,7 +47,10 @@ fn handle(cx: &Context<'_>, request: ApiVersionsRequest) -> ApiVersionsResponse 
     let config = cx.broker.settings.config();
     let is_controller = config.listeners.get(cx.origin.listener).is_some_and(|listener| listener.controller);
     let served = api::TABLE.iter().filter(|api| !is_controller || is_served_by_controllers(api.key));
-    let response = ApiVersionsResponse::default().with_api_keys(served.map(row).collect());
+    let mut response = ApiVersionsResponse::default().with_api_keys(served.map(row).collect());
+    if request.include_responder_id {
+        response.responder_id = cx.broker.settings.node_id().0;
+    }
     if cx.version() < FIRST_WITH_FEATURES { response } else { with_features(response, cx) }
 }
 

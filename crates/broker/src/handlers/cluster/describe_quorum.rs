@@ -97,13 +97,15 @@ async fn describe_metadata_log(cx: &Context<'_>) -> PartitionData {
             Some(progress) => (progress.log_end, progress.caught_up_ms),
             None => (Offset::UNKNOWN, -1),
         };
+        let silent_ms = progress.and_then(|progress| progress.silent_ms);
+        let last_fetch_ms = silent_ms.map_or(caught_up_ms, |silent_ms| now_ms.saturating_sub_unsigned(silent_ms));
         let directory_id = if cx.version() >= FIRST_WITH_DIRECTORIES { directory_id } else { Uuid::nil() };
         let state = ReplicaState::default()
             .with_replica_id(node_id)
             .with_replica_directory_id(directory_id)
             .with_log_end_offset(end.0)
-            .with_last_fetch_timestamp(caught_up_ms)
-            .with_last_caught_up_timestamp(caught_up_ms);
+            .with_last_fetch_timestamp(last_fetch_ms)
+            .with_last_caught_up_timestamp(caught_up_ms.min(last_fetch_ms));
         match progress.and_then(|progress| Some((progress.applied?, progress.fingerprint))) {
             Some((applied, fingerprint)) => {
                 let is_fenced = image.node(node_id).is_none_or(|node| node.fenced);

@@ -50,6 +50,13 @@ pub(super) fn check_arrival(cx: &Context<'_>, key: PartitionKey) -> Result<(), E
     if is_stale { Err(ErrorCode::NotLeaderOrFollower) } else { Ok(()) }
 }
 
+/// Waits until this broker has resumed from a pause, and returns whether it still leads the partition in `epoch`.
+pub(super) async fn leads_after_pause(broker: &Services, key: PartitionKey, epoch: LeaderEpoch) -> bool {
+    let has_resumed = broker.pauses.wait_until_resumed(&broker.env).await;
+    let image = has_resumed.then(|| broker.controller.image());
+    Leadership { image, node_id: broker.settings.node_id() }.leads(key, epoch)
+}
+
 /// Waits until this broker has applied every leader change that was committed before the call. Without a confirmation,
 /// the caller must return `NOT_LEADER_OR_FOLLOWER`, so that the client refreshes its metadata.
 pub(super) async fn confirm_leadership(broker: &Services) -> Leadership {

@@ -20,7 +20,7 @@ pub(crate) use self::fetch_session::FetchSessions;
 pub(crate) use self::producer_ids::ProducerIds;
 use super::RequestContext;
 use crate::backpressure::ResponseMemory;
-use crate::lifecycle::AdvertisedEndpoints;
+use crate::lifecycle::{AdvertisedEndpoints, PauseDetector};
 use crate::metrics::Metrics;
 use crate::partitions::{Partitions, ReplicationThrottle};
 use crate::reconciler::Reconciler;
@@ -43,6 +43,7 @@ pub(crate) struct Services {
     /// The leader-side replication throttle, which limits the bytes sent to followers.
     pub(crate) throttle: ReplicationThrottle,
     pub(crate) producer_ids: ProducerIds,
+    pub(crate) pauses: Arc<PauseDetector>,
     /// The permits for searches by timestamp, which must leave threads for opening logs and for first appends.
     pub(crate) timestamp_searches: Arc<tokio::sync::Semaphore>,
     pub(crate) responses: Arc<ResponseMemory>,

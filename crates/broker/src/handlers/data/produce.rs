@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Duration, Instant, timeout_at};
 
 use self::transaction::{PreparedTransaction, transactional_producer};
-use super::leadership::{check_arrival, confirm_leadership};
+use super::leadership::{check_arrival, confirm_leadership, leads_after_pause};
 use super::{Context, current_leader};
 use crate::handlers::prelude::*;
 use crate::handlers::text;
@@ -76,6 +76,8 @@ struct PendingPartition {
     /// other result. If this broker is no longer the leader, the error may be false: the producer may have sent its
     /// earlier batches to the new leader.
     leadership: Option<AssumedLeadership>,
+    /// The leadership to verify after a pause, for a write with `acks=1` to a replicated partition.
+    unreplicated: Option<AssumedLeadership>,
 }
 
 /// The partition and leader epoch that this broker believed it was leading at the time of an append.
@@ -103,6 +105,8 @@ async fn handle(cx: &Context<'_>, request: ProduceRequest) -> ProduceReply {
     };
     let (is_acks_zero, bytes) = (request.acks == 0, record_bytes(&request));
     let deadline = Instant::now() + Duration::from_millis(request.timeout_ms.max(0) as u64);
+    let is_resuming = || cx.broker.pauses.is_resuming(&cx.broker.env);
+    let was_resuming = request.acks == 1 && is_resuming();
     let topics = append_all(cx, request, acks, deadline).await;
     let needs_confirmation =
         topics.iter().flat_map(|(_, partitions)| partitions).any(|partition| partition.leadership.is_some());
@@ -112,10 +116,20 @@ async fn handle(cx: &Context<'_>, request: ProduceRequest) -> ProduceReply {
         for partition in partitions {
             let may_have_lost_leadership =
                 partition.leadership.zip(confirmed.as_ref()).is_some_and(|((key, epoch), now)| !now.leads(key, epoch));
-            topic.partition_responses.push(match may_have_lost_leadership {
+            let unreplicated = partition.unreplicated;
+            let mut response = match may_have_lost_leadership {
                 true => reject(ErrorCode::NotLeaderOrFollower, None).response(PartitionId(partition.response.index)),
                 false => wait_for_ack(partition, deadline).await,
-            });
+            };
+            // This check follows the flush, because a pause can also begin after the append.
+            if let Some((key, epoch)) = unreplicated
+                && response.error_code == 0
+                && (was_resuming || is_resuming())
+                && !Box::pin(leads_after_pause(cx.broker, key, epoch)).await
+            {
+                response = reject(ErrorCode::NotLeaderOrFollower, None).response(key.index);
+            }
+            topic.partition_responses.push(response);
         }
         log_failure(cx, &topic);
         responses.push(topic);
@@ -328,6 +342,7 @@ async fn append_partition(
         ack: appended.ack,
         waits_for_followers,
         leadership: None,
+        unreplicated: (acks == Acks::Leader && is_replicated).then_some((partition.key, epoch)),
     })
 }
 
@@ -378,7 +393,13 @@ struct ProduceRejection {
 impl ProduceRejection {
     fn into_pending(mut self, index: PartitionId) -> PendingPartition {
         let leadership = self.leadership.take();
-        PendingPartition { response: self.response(index), ack: None, waits_for_followers: false, leadership }
+        PendingPartition {
+            response: self.response(index),
+            ack: None,
+            waits_for_followers: false,
+            leadership,
+            unreplicated: None,
+        }
     }
 
     fn response(self, index: PartitionId) -> PartitionProduceResponse {

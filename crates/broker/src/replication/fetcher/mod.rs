@@ -212,7 +212,7 @@ impl Fetcher {
         }
         let fetch_timeout = fetch_timeout + Duration::from_millis(request.max_wait_ms.max(0) as u64);
         if connection.is_none() {
-            *connection = Some(self.context.peers.connect(self.leader).await?);
+            *connection = Some(self.context.peers.connect_verified(self.leader, fetch_timeout).await?);
         }
         let Some(connection) = connection else { return Err(io::ErrorKind::NotConnected.into()) };
         let fetch_id = connection.write_request(&request, FETCH_VERSION, fetch_timeout).await?;

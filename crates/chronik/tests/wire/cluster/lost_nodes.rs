@@ -99,6 +99,24 @@ fn assert_only_lost_records_are_missing(nodes: &Nodes, orders: usize) {
 }
 
 #[test]
+fn status_and_doctor_report_partitions_that_reject_writes() {
+    let mut nodes = Nodes::start(3, SETTINGS);
+    run(&nodes, 0, &["topic", "create", "strict", "-p", "2", "-r", "3", "-c", "min.insync.replicas=3"], "");
+    run(&nodes, 0, &["topic", "create", "orders", "-p", "1", "-r", "3"], "");
+    wait_for_isr(&nodes, "__audit", &[1, 2, 3]);
+    wait_until_healthy(&nodes, 3);
+    nodes.kill(3);
+    wait_for_isr(&nodes, "strict", &[1, 2]);
+
+    for command in [&["cluster", "status"][..], &["doctor"][..]] {
+        eventually("the partitions of the strict topic are reported", || {
+            let (_, error) = run(&nodes, 1, command, "");
+            if error.contains("2 partitions are below min.insync.replicas") { Ok(()) } else { Err(error) }
+        });
+    }
+}
+
+#[test]
 fn lost_majority_is_replaced_by_nodes_with_new_ids() {
     let mut nodes = recovered_cluster();
     let (_, error) = run(&nodes, 1, &["topic", "alter", "orders", "-r", "3"], "");

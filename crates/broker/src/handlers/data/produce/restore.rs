@@ -93,7 +93,13 @@ pub(super) async fn append(
         .with_base_offset(end_offset)
         .with_log_start_offset(appended.log_start_offset.0)
         .with_error_message(None);
-    Ok(PendingPartition { response, ack: appended.ack, waits_for_followers: acks == Acks::All, leadership: None })
+    Ok(PendingPartition {
+        response,
+        ack: appended.ack,
+        waits_for_followers: acks == Acks::All,
+        leadership: None,
+        unreplicated: None,
+    })
 }
 
 /// Returns the number of leading batches that roll at most [`MAX_ROLLS`] segments, whatever the active segment holds.
