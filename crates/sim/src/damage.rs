@@ -15,10 +15,11 @@ use chronik_protocol::types::Offset;
 use crate::clients::{TOPIC, compaction, transactions, unclean};
 use crate::cluster::{self, Cluster};
 use crate::files::{Files, read_files, write_files};
-use crate::plan::{FaultKind, Finale, LONGEST_TIMEOUT_MS, Plan};
+use crate::plan::{FaultKind, Finale, LONGEST_TIMEOUT_MS, Plan, Workload};
 
 pub const DATA_DIR: &str = "/data";
 const METADATA_DIR: &str = "/data/__meta-0";
+const HIGH_WATERMARKS: &str = "/data/replication-offset-checkpoint";
 /// How long a standalone broker runs with a replaced metadata log, in simulated milliseconds.
 const REPLACED_METADATA_MS: u64 = 600;
 /// The maximum interval between two snapshots of a bad node's disk, in simulated milliseconds.
@@ -52,8 +53,7 @@ enum Corruption {
     DeleteDirectory,
 }
 
-/// One half of a pair of faults that a node does not survive. Each pair has a scenario, and is listed in
-/// docs/limitations.md.
+/// One half of a pair of faults that a node does not survive. See "Gaps in coverage" in docs/testing.md.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Loss {
     Identity,
@@ -62,6 +62,8 @@ enum Loss {
     QuorumStateSlot,
     CompactedRecords,
     IndexSummaries,
+    LogEnd,
+    EvidenceOfLogEnd,
 }
 
 impl Loss {
@@ -74,6 +76,9 @@ impl Loss {
         match path.file_name()?.to_str()? {
             "meta.properties" => Some((Identity, CopyOfIdentity)),
             "quorum-members" => Some((CopyOfIdentity, Identity)),
+            name if name.ends_with(".suspect") || path == Path::new(HIGH_WATERMARKS) => {
+                Some((EvidenceOfLogEnd, LogEnd))
+            }
             "quorum-state" if is_flip => Some((QuorumStateSlot, MetadataTail)),
             name if name.ends_with(".log") && path.starts_with(METADATA_DIR) => Some((MetadataTail, QuorumStateSlot)),
             "index-summaries" if may_be_compacted => Some((IndexSummaries, CompactedRecords)),
@@ -96,6 +101,7 @@ pub struct Saboteur {
     earlier_metadata: Files,
     /// Whether an outage can outlast `unclean.recovery.timeout.ms`.
     has_long_outages: bool,
+    has_large_batches: bool,
     /// The offsets whose records [`Damage::Record`] has destroyed on any node.
     pub destroyed_offsets: BTreeSet<i64>,
     rng: Rng,
@@ -113,6 +119,7 @@ impl Saboteur {
             losses: BTreeSet::new(),
             earlier_metadata: Files::new(),
             has_long_outages: plan.duration_ms > LONGEST_TIMEOUT_MS,
+            has_large_batches: plan.workloads.contains(&Workload::LargeBatches),
             destroyed_offsets: BTreeSet::new(),
             rng,
         }
@@ -182,8 +189,34 @@ impl Saboteur {
                 for _ in 0..*self.rng.pick(&[1, 1, 1, 3]) {
                     self.corrupt_file(cluster, node);
                 }
+                self.keep_evidence_of_peers(cluster, node).expect("the disk should have no faults");
             }
         }
+    }
+
+    /// Turns a deleted `quorum-state` into an empty one if neither `quorum-members` nor the rest of the metadata log
+    /// shows that the node has peers. See "Gaps in coverage" in docs/testing.md.
+    fn keep_evidence_of_peers(&self, cluster: &Cluster, node: usize) -> io::Result<()> {
+        let disk = cluster.disk(node);
+        let state = Path::new(METADATA_DIR).join("quorum-state");
+        let first_segment = Path::new(METADATA_DIR).join("00000000000000000000.log");
+        let has_members = disk.exists(&Path::new(DATA_DIR).join("quorum-members"))?
+            && !self.losses.contains(&(node, Loss::CopyOfIdentity));
+        if has_members || disk.exists(&state)? || !disk.exists(&first_segment)? {
+            return Ok(());
+        }
+
+        // A member ID is the end offset of the entry that added the member.
+        let image = cluster.checker().lock().newest_image().unwrap_or_default();
+        let member_ids: BTreeSet<_> = image.quorum().map(|member| member.member_id).collect();
+        let second_id = member_ids.into_iter().nth(1).unwrap_or(0);
+        let segment = read_file(&disk, &first_segment, u64::MAX)?.unwrap_or_default();
+        let last_batch = batch_positions(&segment).into_iter().rev().find_map(|at| BatchHeader::parse(&segment[at..]));
+        if last_batch.is_some_and(|header| header.base_offset < Offset(second_id as i64)) {
+            replace_file(&disk, &state, &[])?;
+            cluster.trace().note(format_args!("DAMAGE {} leaves an empty quorum-state", cluster::name(node)));
+        }
+        Ok(())
     }
 
     fn corrupt_file(&mut self, cluster: &Cluster, node: usize) {
@@ -212,7 +245,7 @@ impl Saboteur {
             self.intact.remove(&node);
         }
         let parent = path.parent().unwrap_or(&path);
-        let corruption =
+        let mut corruption =
             *rng.pick(&[FlipBit, FlipBit, FlipBitNearEnd, Truncate, TruncateAtBatch, Empty, Delete, DeleteDirectory]);
         if let Some((loss, other)) = Loss::pair(&path, corruption) {
             // A node has no copy of its identity until it has joined.
@@ -223,20 +256,36 @@ impl Saboteur {
             self.losses.insert((node, loss));
         }
         let mut position = 0;
-        // Removing the end of a log may leave no trace, like an ignored fsync (see `Plan::new`).
         let is_segment = |file: &PathBuf| file.extension().is_some_and(|extension| extension == "log");
         let removes_end = match corruption {
             FlipBit | FlipBitNearEnd => false,
             DeleteDirectory => parent != Path::new(DATA_DIR),
             _ => files_below(&disk, parent).into_iter().filter(is_segment).max().as_ref() == Some(&path),
         };
-        let corruption = if removes_end && self.has_long_outages && !is_metadata { FlipBit } else { corruption };
+        let mut max_length = usize::MAX;
+        // A loss without a trace can win an election by a timeout (see `Plan::new`), so the log must end below its
+        // checkpointed high watermark. A replay could fill it up to there and still lack a later large batch.
+        if removes_end && self.has_long_outages && !is_metadata {
+            let has_evidence = !self.has_large_batches && !self.losses.contains(&(node, Loss::EvidenceOfLogEnd));
+            let high_watermark = checkpointed_high_watermark(cluster, &disk, parent).filter(|_| has_evidence);
+            let checkpointed_bytes = high_watermark.map_or(0, |offset| match corruption {
+                DeleteDirectory => usize::MAX,
+                _ => bytes_below(&disk, &path, offset),
+            });
+            if checkpointed_bytes == 0 {
+                corruption = FlipBit;
+            } else {
+                max_length = checkpointed_bytes;
+                self.losses.insert((node, Loss::LogEnd));
+            }
+        }
         let result = match corruption {
             DeleteDirectory if parent != Path::new(DATA_DIR) => {
                 disk.remove_dir_all(parent).and_then(|()| disk.sync_dir(parent.parent().unwrap_or(parent)))
             }
             Delete | DeleteDirectory => disk.remove_file(&path).and_then(|()| disk.sync_dir(parent)),
             _ => disk.corrupt(&path, |contents| {
+                contents.truncate(max_length);
                 let length = contents.len() as u64;
                 position = match corruption {
                     _ if length == 0 => return,
@@ -293,6 +342,25 @@ impl Saboteur {
     }
 }
 
+/// Returns the checkpointed high watermark of the log in `directory`, if it is above the log start offset.
+fn checkpointed_high_watermark(cluster: &Cluster, disk: &SimDisk, directory: &Path) -> Option<Offset> {
+    let (topic, index) = directory.file_name()?.to_str()?.rsplit_once('-')?;
+    let bytes = read_file(disk, Path::new(HIGH_WATERMARKS), u64::MAX).expect("the disk should have no faults")?;
+    let text = String::from_utf8(bytes).ok()?;
+    let prefix = format!("{topic} {index} ");
+    let offset = Offset(text.lines().find_map(|line| line.strip_prefix(prefix.as_str()))?.parse().ok()?);
+    let image = cluster.checker().lock().newest_image()?;
+    let log_start = image.topic(topic)?.partitions().get(index.parse::<usize>().ok()?)?.log_start_offset;
+    (offset > log_start).then_some(offset)
+}
+
+/// Returns the size of the leading batches that start below `offset` in the segment at `path`.
+fn bytes_below(disk: &SimDisk, path: &Path, offset: Offset) -> usize {
+    let segment = read_file(disk, path, u64::MAX).expect("the disk should have no faults").unwrap_or_default();
+    let is_past = |at: &usize| BatchHeader::parse(&segment[*at..]).is_none_or(|header| header.base_offset >= offset);
+    batch_positions(&segment).into_iter().find(is_past).unwrap_or(segment.len())
+}
+
 /// Returns the number of transaction markers on a disk, including those in stray partitions.
 fn count_markers(disk: &SimDisk) -> usize {
     let mut paths = files_below(disk, Path::new(DATA_DIR));
@@ -308,7 +376,7 @@ fn count_markers(disk: &SimDisk) -> usize {
         .sum()
 }
 
-/// Flips a bit in the batch at `offset` of the topic with unclean elections, or deletes the segment that contains it.
+/// Corrupts the batch at `offset` of the topic with unclean elections, or deletes the segment that contains it.
 /// Returns the offsets that it destroyed.
 fn damage_record(disk: &SimDisk, offset: Offset, deletes_segment: bool) -> io::Result<Vec<i64>> {
     let directory = Path::new(DATA_DIR).join(format!("{}-0", unclean::TOPIC));
@@ -320,7 +388,9 @@ fn damage_record(disk: &SimDisk, offset: Offset, deletes_segment: bool) -> io::R
         };
         let Some(position) = batch_positions(&segment).into_iter().find_map(last_byte) else { continue };
         if !deletes_segment {
-            return disk.corrupt(path, |contents| contents[position] ^= 1).map(|()| vec![offset.0]);
+            // Flipping a bit would restore a record that is hit twice.
+            disk.corrupt(path, |contents| contents[position] = contents[position].wrapping_add(1))?;
+            return Ok(vec![offset.0]);
         }
         disk.remove_file(path).and_then(|()| disk.sync_dir(&directory))?;
         let headers = batch_positions(&segment).into_iter().filter_map(|at| BatchHeader::parse(&segment[at..]));

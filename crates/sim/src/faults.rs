@@ -353,7 +353,7 @@ impl FaultDriver {
         };
         let is_too_old = cluster.is_old(node) && reason.ends_with("upgrade this node");
         let is_removed = self.leaving_node == Some(node) && reason.contains("removed");
-        if is_too_old || is_removed { Ok(()) } else { checker.check_exit(&reason, has_started) }
+        if is_too_old || is_removed { Ok(()) } else { checker.check_exit(&cluster.disk(node), &reason, has_started) }
     }
 
     /// Returns whether a member that stays in the cluster runs the previous version. Otherwise the controller may

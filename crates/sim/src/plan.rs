@@ -187,7 +187,7 @@ const WORKLOADS: [Workload; 16] = {
 pub enum Drill {
     /// Nothing is written for longer than `replica.lag.time.max.ms`. The next writes must shrink no ISR.
     Idle,
-    /// A leader's inter-node traffic is held for three seconds. No broker may be fenced.
+    /// A leader's inter-node traffic is held for three seconds. No broker may be fenced, and no leader replaced.
     Interruption,
     /// The links to a leader allow no connections. Writes must resume.
     UnreachableLeader(Link),
@@ -252,6 +252,8 @@ pub struct Plan {
     pub leaving_node: Option<usize>,
     /// Whether records are acknowledged before they are flushed (`flush.mode=async`).
     pub is_async: bool,
+    /// Whether a transaction's coordinator is sometimes paused right before it receives an EndTxn.
+    pub pauses_coordinators: bool,
     /// The enabled fault kinds.
     pub kinds: BTreeSet<FaultKind>,
     /// The event that follows the recovery from the random faults, if any.
@@ -311,6 +313,9 @@ impl Plan {
         // These faults leave no trace in a log, so they lose records if the intact replicas outlast the timeout, as in
         // `only_survivor_leads_after_a_timeout_that_excludes_controller_stalls`.
         kinds.retain(|kind| !matches!(kind, Restore | IgnoredFsync) || time_scale <= 2);
+        let pauses_coordinators = seed % 2 == 1 && nodes >= 3 && kinds.contains(&Pause);
+        // Such a pause ends with the run at the latest, and must outlast the default session timeout.
+        let time_scale = if pauses_coordinators && has_default_settings { time_scale.max(2) } else { time_scale };
         // A cluster may wait for a node that is down if another node has lost data.
         let finale = match rng.below(8) {
             0..3 if founders >= 3 && !loses_data && leaving_node.is_none() => {
@@ -402,6 +407,7 @@ impl Plan {
             old_nodes,
             leaving_node,
             is_async,
+            pauses_coordinators,
             kinds,
             drill,
             workloads,
@@ -416,14 +422,6 @@ impl Plan {
     /// Returns the value of a broker setting, if the plan sets it.
     pub fn setting(&self, name: &str) -> Option<&str> {
         self.settings.iter().find(|(key, _)| *key == name).map(|(_, value)| value.as_str())
-    }
-
-    /// Returns whether a transaction's coordinator is sometimes paused right before it receives an EndTxn.
-    pub fn pauses_coordinators(&self) -> bool {
-        self.seed % 4 == 1
-            && self.nodes >= 3
-            && self.kinds.contains(&Pause)
-            && self.workloads.contains(&Workload::Transactions)
     }
 
     /// Returns the nodes that are members of the cluster at the end.

@@ -123,6 +123,9 @@ impl Simulation<'_> {
                 cluster.running_clients().all(|name| name == "remover")
                     && plan.staying_nodes().all(|node| cluster.start_result(node) == Some(Ok(())))
             })?;
+            if plan.nodes == 1 {
+                self.run.history.lock().unclean.skippable = self.faults.saboteur.destroyed_offsets.clone();
+            }
             self.run_client("L1: a damaged partition does not serve", "trimmer", unclean::delete_lost_records)?;
         }
         self.wait_until("L1: the workloads did not finish", |cluster| cluster.running_clients().next().is_none())?;
@@ -156,9 +159,6 @@ impl Simulation<'_> {
         if self.plan.finale == Some(Finale::LateIntactReplica) {
             self.corrupt_journal_and_delay_intact_replica()?;
             self.wait_until("L1: the cluster did not converge after a corrupt journal", has_converged)?;
-        }
-        if plan.nodes == 1 {
-            self.run.history.lock().unclean.skippable = self.faults.saboteur.destroyed_offsets.clone();
         }
         self.run_client("L1: the final checks did not finish", "auditor", audit)?;
         if self.plan.finale == Some(Finale::AllDisksFull) {
@@ -253,7 +253,7 @@ impl Simulation<'_> {
     }
 
     /// Runs one client to its end, or fails with `violation` when the liveness bound is exceeded.
-    fn run_client<F>(&mut self, violation: &str, name: &str, client: fn(RunContext) -> F) -> Result<(), String>
+    fn run_client<F>(&mut self, violation: &str, name: &str, client: impl FnOnce(RunContext) -> F) -> Result<(), String>
     where
         F: Future<Output = ()> + 'static,
     {

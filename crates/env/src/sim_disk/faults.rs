@@ -79,6 +79,8 @@ pub struct FaultRates {
 pub(super) struct Faults {
     pub(super) rules: Vec<FaultRule>,
     pub(super) rates: FaultRates,
+    /// Whether a call has returned an injected error since the last crash.
+    pub(super) has_failed_call: bool,
 }
 
 impl Faults {
@@ -96,7 +98,9 @@ impl Faults {
                 injected = Some(rule.failure);
             }
         }
-        injected.or_else(|| self.random_fault(call, rng))
+        let fault = injected.or_else(|| self.random_fault(call, rng));
+        self.has_failed_call |= fault.and_then(Failure::error).is_some();
+        fault
     }
 
     fn random_fault(&self, call: DiskCall, rng: &mut Rng) -> Option<Failure> {

@@ -129,6 +129,7 @@ impl SimDisk {
         let seed = inner.rng.next();
         inner.state = inner.state.after_crash(mode, seed);
         inner.generation += 1;
+        inner.faults.has_failed_call = false;
         inner.handles.clear();
         inner.unlinked.clear();
         inner.locked.clear();
@@ -173,7 +174,14 @@ impl SimDisk {
 
     /// Removes all fault injection rules and resets the random fault rates to zero.
     pub fn clear_faults(&self) {
-        self.0.lock().faults = Faults::default();
+        let mut inner = self.0.lock();
+        inner.faults.rules.clear();
+        inner.faults.rates = FaultRates::default();
+    }
+
+    /// Returns whether a fault rule or a random fault has made a call fail since the last [`SimDisk::crash`].
+    pub fn has_failed_call(&self) -> bool {
+        self.0.lock().faults.has_failed_call
     }
 
     /// Sets the probabilities of random faults.

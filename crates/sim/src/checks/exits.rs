@@ -1,5 +1,7 @@
 //! Checks that a broker exits when it is requested to, and otherwise only because of a fault (invariants L5 and L6).
 
+use chronik_env::sim_disk::SimDisk;
+
 use crate::faults::{Fault, ScheduledFault};
 
 /// The simulated time in milliseconds within which a shutdown must finish.
@@ -8,8 +10,6 @@ const SHUTDOWN_BOUND_MS: u64 = 15_000;
 /// The checker of one broker process.
 #[derive(Clone, Default)]
 pub struct ExitChecker {
-    /// Whether a disk operation of the process may have failed.
-    has_failing_disk: bool,
     has_full_disk: bool,
     /// The last time at which the process was paused or its disk was slow.
     delayed_at_ms: u64,
@@ -20,7 +20,6 @@ impl ExitChecker {
     pub fn observe(&mut self, own: usize, active: &[ScheduledFault], now_ms: u64) {
         for scheduled in active {
             match scheduled.fault {
-                Fault::FailingDisk { node, .. } if node == own => self.has_failing_disk = true,
                 Fault::FullDisk { node, .. } if node == own => self.has_full_disk = true,
                 Fault::Pause { node } | Fault::SlowDisk { node, .. } if node == own => self.delayed_at_ms = now_ms,
                 _ => {}
@@ -45,10 +44,34 @@ impl ExitChecker {
     /// # Errors
     ///
     /// Describes the violation if no fault explains `reason`.
-    pub fn check_exit(&self, reason: &str, has_started: bool) -> Result<(), String> {
-        if self.has_failing_disk || self.has_full_disk && !has_started {
+    pub fn check_exit(&self, disk: &SimDisk, reason: &str, has_started: bool) -> Result<(), String> {
+        if disk.has_failed_call() || self.has_full_disk && !has_started {
             return Ok(());
         }
         Err(format!("L6: a broker exited although no fault required it: {reason}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use chronik_env::fs::Disk;
+    use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule};
+
+    use super::*;
+
+    #[test]
+    fn failing_disk_excuses_only_the_process_that_got_an_error() {
+        let disk = SimDisk::new(0);
+        let is_excused = || ExitChecker::default().check_exit(&disk, "failed", true).is_ok();
+        let call = DiskCall::Inspect;
+        disk.inject_fault(FaultRule { call, path_contains: String::new(), after: 0, times: 1, failure: Failure::Eio });
+        assert!(!is_excused());
+        assert!(disk.list(Path::new("/")).is_err());
+        disk.clear_faults();
+        assert!(is_excused());
+        disk.crash(CrashMode::Process);
+        assert!(!is_excused());
     }
 }

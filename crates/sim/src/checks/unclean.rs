@@ -10,6 +10,7 @@ pub struct UncleanHistory {
     pub log_start: i64,
     /// The offsets that a fault has destroyed on the only replica, which may therefore skip them (decision 0069).
     pub skippable: BTreeSet<i64>,
+    pub is_compacted: bool,
     sent: u64,
     /// The offset at which each record was acknowledged, by record number.
     acked: BTreeMap<u64, i64>,

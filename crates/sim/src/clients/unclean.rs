@@ -1,6 +1,8 @@
 //! A workload on a topic that may lose records: it has `min.insync.replicas=1` and unclean leader elections, and faults
 //! may corrupt all of its replicas.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use chronik_protocol::error::ErrorCode;
@@ -40,6 +42,7 @@ pub async fn run_clients(run: RunContext) {
         ("cleanup.policy", ["delete", "compact,delete"][run.below(2) as usize]),
         ("segment.ms", "1500"),
     ];
+    run.history.lock().unclean.is_compacted = configs.contains(&("cleanup.policy", "compact,delete"));
     let replicas = run.plan.replication_factor.min(2 + run.below(2) as usize);
     topics::create(&mut client, TOPIC, 1, replicas, &configs).await;
     let remaining = Duration::from_millis(run.until_ms.saturating_sub(elapsed_ms()));
@@ -121,7 +124,11 @@ pub async fn delete_lost_records(run: RunContext) {
             }
             // The only replica starts its log after the first segments that it has lost.
             if run.plan.nodes == 1 && offset == 0 && data.error_code == ErrorCode::OffsetOutOfRange.code() {
-                offset = offsets::list(&mut client, 0, offsets::EARLIEST).await.ok_or("L1: ListOffsets fails")?;
+                let start = offsets::list(&mut client, 0, offsets::EARLIEST).await.ok_or("L1: ListOffsets fails")?;
+                if let Some(intact) = (0..start).find(|at| !run.history.lock().unclean.skippable.contains(at)) {
+                    return Err(format!("D17: {TOPIC}-0 starts at {start}, but no fault destroyed offset {intact}"));
+                }
+                offset = start;
                 run.history.lock().unclean.log_start = offset;
                 continue;
             }
@@ -132,6 +139,8 @@ pub async fn delete_lost_records(run: RunContext) {
                     "D17: offset {offset} of {TOPIC}-0 is not lost, but its leader returns error {error}"
                 ));
             }
+            let start = run.history.lock().unclean.log_start;
+            audit_before_deletion(&run, start..offset).await?;
             run.trace.note(format_args!("{} deletes the lost offset {offset}", run.name));
             run.history.lock().unclean.log_start = offset + 1;
             let request = delete_records_request(&run, 0, offset + 1).with_timeout_ms(100);
@@ -143,6 +152,35 @@ pub async fn delete_lost_records(run: RunContext) {
         }
     })
     .await;
+}
+
+/// Checks the intact records that are about to be deleted with a lost one, because [`audit`] will not see them.
+async fn audit_before_deletion(run: &RunContext, intact: Range<i64>) -> Result<(), String> {
+    let image = run.checker.lock().newest_image().unwrap_or_default();
+    let partition = &image.topic(TOPIC).expect("the topic should exist").partitions()[0];
+    // A range that is compacted or partly deleted may need a rebuild, which the lost record blocks.
+    let is_repairable = intact.start == 0 && !run.history.lock().unclean.is_compacted;
+    let mut numbers = BTreeMap::new();
+    for replica in partition.isr().iter().copied().map(host_of) {
+        let mut client = Client::new(&run.only(&replica));
+        for offset in intact.clone() {
+            let Some(data) = send_fetch(&mut client, 0, offset, 0).await.filter(has_records) else {
+                if is_repairable && !run.history.lock().unclean.skippable.contains(&offset) {
+                    return Err(format!("D17: offset {offset} of {TOPIC}-0 is intact, but not readable on {replica}"));
+                }
+                continue;
+            };
+            let records = decode(0, &data.records.unwrap_or_default()).map_err(|error| format!("D11: {error}"))?;
+            let is_expected = match records.iter().find(|((_, at), _)| *at == offset) {
+                Some((_, id)) => *numbers.entry(offset).or_insert(id.number) == id.number,
+                None => run.history.lock().unclean.skippable.contains(&offset),
+            };
+            if !is_expected {
+                return Err(format!("D6: offset {offset} of {TOPIC}-0 is missing or differs on {replica}"));
+            }
+        }
+    }
+    run.history.lock().unclean.check(numbers)
 }
 
 /// Returns whether `offset` is corrupt on a replica and intact on none that can supply it, or `None` if a replica does
@@ -169,13 +207,26 @@ async fn is_lost(run: &RunContext, offset: i64) -> Option<bool> {
     Some(is_corrupt)
 }
 
-/// Returns whether `leader` cannot take `offset` from an out-of-sync replica, because it has reported that the records
-/// do not fit or because the start of the corrupt range is lost. This is a known limitation, which
-/// `only_in_sync_replica_needs_an_operator_after_it_loses_a_compacted_segment` shows.
+/// Returns whether `leader` cannot take `offset` from an out-of-sync replica. These are known limitations:
+///
+/// - It has reported that the records do not fit the range with that offset, as in
+///   `only_in_sync_replica_needs_an_operator_after_it_loses_a_compacted_segment`.
+/// - The start of that range is deleted. Even without compaction, corrupt bytes are overwritten only from their start.
 fn cannot_merge(run: &RunContext, leader: &str, offset: i64) -> bool {
-    let warning = format!("{leader} WARN corrupt or missing records cannot be repaired in place");
-    run.trace.last(usize::MAX, &warning).iter().any(|line| line.contains(TOPIC))
-        || offset > 0 && offset == run.history.lock().unclean.log_start
+    let log_start = run.history.lock().unclean.log_start;
+    let lines = run.trace.last(usize::MAX, &format!(" topic={TOPIC} "));
+    lines.iter().filter(|line| line.split(' ').nth(1) == Some(leader)).any(|line| {
+        let range = logged_range(line).filter(|range| range.contains(&offset));
+        range.is_some_and(|range| {
+            line.contains("cannot be repaired in place") || offset == log_start && range.start < log_start
+        })
+    })
+}
+
+/// Returns the offset range that a log line is about.
+fn logged_range(line: &str) -> Option<Range<i64>> {
+    let field = |name: &str| line.split(' ').find_map(|word| word.strip_prefix(name)?.parse::<i64>().ok());
+    Some(field("from_offset=")?..field("to_offset=")?)
 }
 
 /// Checks, after all faults have ended, that the partition accepts a record and that all replicas have the same log.

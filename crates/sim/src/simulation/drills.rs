@@ -64,6 +64,7 @@ impl Simulation<'_> {
 
     fn interrupt_leader(&mut self) -> Result<(), String> {
         let pairs = self.links_to_leader().into_iter().flat_map(|(from, to)| [(from, to), (to, from)]).collect();
+        let mut before = self.partitions();
         for faults in [vec![Fault::Links { pairs, link: Link::Down }], Vec::new()] {
             self.set_faults(faults)?;
             let until_ms = self.cluster.now_ms() + INTERRUPTION_MS;
@@ -73,6 +74,12 @@ impl Simulation<'_> {
                 if let Some(id) = fenced_brokers(&image).next() {
                     return Err(format!("R2: broker {id} was fenced for an interruption of {INTERRUPTION_MS} ms"));
                 }
+                // A failover would discard the `acks=1` records that the leader has accepted meanwhile.
+                let after = self.partitions();
+                if let Some((old, new)) = before.iter().zip(&after).find(|(old, new)| is_failover(old, new)) {
+                    return Err(format!("R2: an interruption of {INTERRUPTION_MS} ms changed {old:?} to {new:?}"));
+                }
+                before = after;
             }
         }
         Ok(())
@@ -83,13 +90,25 @@ impl Simulation<'_> {
             return Ok(());
         }
         self.set_faults(vec![Fault::Links { pairs: self.links_to_leader(), link }])?;
-        self.run_client("R3: the followers did not replace a leader that they cannot connect to", "drill", write)
+        let partitions = self.partitions();
+        self.run_client("R3: writes did not resume after a leader became unreachable", "drill", |run| async move {
+            // A partition with two replicas may keep its leader and shrink its ISR (decision 0067). The follower's lag
+            // starts with the first append, so the waits would add up if the partitions were written only in turn.
+            for index in (0..PARTITIONS).filter(|index| partitions[*index as usize].replicas().len() == 2) {
+                let producer = Producer::idempotent(FIRST_PRODUCER - 1 - index as u32, index);
+                records::produce(run.clone(), Producer { is_idempotent: false, ..producer }).await;
+            }
+            write(run).await;
+        })
     }
 
     fn lose_last_replica(&mut self) -> Result<(), String> {
-        let last = self.plan.bad_nodes[0];
+        let bad = self.plan.bad_nodes[0];
+        let replicas: Vec<_> = self.partitions()[0].replicas().iter().copied().map(index_of).collect();
+        // One replica must keep running, even if it is not on the node that may lose its disk.
+        let last = if replicas.contains(&bad) { bad } else { replicas[0] };
         let mut faults = Vec::new();
-        for node in self.partitions()[0].replicas().iter().copied().map(index_of).filter(|node| *node != last) {
+        for node in replicas.into_iter().filter(|node| *node != last) {
             faults.push(Fault::Down { node, outage: Outage::Shutdown, damage: None });
             self.set_faults(faults.clone())?;
             self.wait_until("L1: a node did not shut down", |cluster: &Cluster| cluster.start_result(node).is_none())?;
@@ -102,7 +121,7 @@ impl Simulation<'_> {
             return Err("R4: the last running replica acknowledged records that no other disk has".to_owned());
         }
         let outage = Outage::Crash(CrashMode::KeepNone);
-        self.set_faults(vec![Fault::Down { node: last, outage, damage: Some(Damage::EmptyDisk) }])
+        self.set_faults(vec![Fault::Down { node: bad, outage, damage: Some(Damage::EmptyDisk) }])
     }
 
     /// Returns the partitions of the test topic.
@@ -116,6 +135,11 @@ impl Simulation<'_> {
         let leader = index_of(self.partitions()[0].leader);
         (0..self.plan.nodes).filter(|node| *node != leader).map(|node| (node, leader)).collect()
     }
+}
+
+/// Returns whether the leader has changed, other than by a preferred election or a reassignment.
+fn is_failover(old: &Partition, new: &Partition) -> bool {
+    new.leader != old.leader && new.leader != new.replicas()[0] && new.has_replica_on(old.leader)
 }
 
 fn index_of(id: BrokerId) -> usize {

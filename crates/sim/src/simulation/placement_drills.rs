@@ -52,7 +52,11 @@ impl Simulation<'_> {
                 return Err(format!("A2: the replacement of {} has filled the disk of {}", name(lost), name(node)));
             }
         }
-        if spare_bytes >= MIN_FREE_BYTES && self.plan.racks.is_empty() {
+        // The only node of a rack is not replaced (decision 0068).
+        let racks = self.plan.racks.as_bytes();
+        let is_replaceable =
+            racks.is_empty() || (0..racks.len()).any(|node| node != lost && racks[node] == racks[lost]);
+        if spare_bytes >= MIN_FREE_BYTES && is_replaceable {
             self.wait_until("A3: a lost node was not replaced", |cluster| {
                 let image = image(cluster);
                 let topic = image.topic(placement::TOPIC).expect("the topic should exist");

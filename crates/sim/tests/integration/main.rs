@@ -3,3 +3,6 @@
 mod random;
 mod scenarios;
 mod seeds;
+
+// The simulations spend much of their time in the allocator.
+use chronik_allocator as _;

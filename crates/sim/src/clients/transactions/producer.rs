@@ -18,6 +18,7 @@ use crate::clients::{RETRY_BACKOFF, RunContext};
 use crate::sim_env::wall_ms;
 use crate::simulation::TICK_MS;
 
+/// This many request timeouts outlast the default session timeout of a paused coordinator.
 const MAX_ATTEMPTS: usize = 8;
 /// The number of recent requests that a version 2 producer may send again.
 const MAX_RECENT_CALLS: usize = 6;
@@ -176,7 +177,7 @@ impl TransferProducer {
     /// Pauses or resumes the coordinator of the first producer, if the plan allows it. An EndTxn then stays in the
     /// coordinator's socket until the middle of the next transfer.
     async fn set_coordinator_paused(&self, is_paused: bool) {
-        if self.sender.id != IDS[0] || !self.run.plan.pauses_coordinators() {
+        if self.sender.id != IDS[0] || !self.run.plan.pauses_coordinators {
             return;
         }
         let coordinator = newest_image(&self.run).coordinator_of(self.sender.id);

@@ -14,8 +14,8 @@ fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
     let has = |workload| plan.workloads.contains(&workload);
     let corrupts = plan.kinds.contains(&FaultKind::CorruptFiles);
     // The searches that need many seeds skip the expensive plans.
-    let is_small =
-        plan.nodes == 3 && !plan.has_default_settings && plan.old_nodes.is_empty() && plan.workloads.len() <= 3;
+    let is_cheap = plan.nodes == 3 && plan.old_nodes.is_empty() && plan.workloads.len() <= 3;
+    let is_small = is_cheap && !plan.has_default_settings;
     // A paused or isolated broker must lose its roles well before the faults end.
     let fences_early =
         plan.settings.contains(&("broker.session.timeout.ms", "2000".into())) && plan.duration_ms > 10_000;
@@ -60,7 +60,7 @@ fn requirements(fault: Fault, plan: &Plan) -> (bool, &'static [&'static str]) {
         Fault::LocalClockTrusted => (plan.nodes > 2 && plan.kinds.contains(&FaultKind::WrongClock), &["D", "G1"]),
         Fault::LateEndTxnAccepted | Fault::StaleMarkerAccepted => (has(Workload::Transactions), &["T"]),
         Fault::StaleCoordinatorAccepted => {
-            (is_small && fences_early && plan.pauses_coordinators() && plan.kinds.len() <= 5, &["T"])
+            (is_cheap && plan.has_default_settings && plan.pauses_coordinators && plan.kinds.len() <= 5, &["T"])
         }
         Fault::StableOffsetPassesOpenTransaction => (has(Workload::Transactions), &["T1", "T2"]),
         Fault::AbortedReadAfterLeaderChange => (plan.nodes > 1 && has(Workload::Transactions), &["T1", "T2"]),

@@ -2,6 +2,8 @@
 
 use chronik_env::sim_disk::CrashMode;
 use chronik_metadata::{Image, Partition};
+use chronik_protocol::error::ErrorCode;
+use chronik_protocol::messages::ElectLeadersRequest;
 use chronik_sim::Link;
 use chronik_sim::cluster::{name, node_id};
 use chronik_sim::script::Brokers;
@@ -27,6 +29,51 @@ fn paused_node_is_fenced_when_its_session_expires() {
             brokers.with_cluster(move |cluster| cluster.pause(nodes[victim])).await;
             until_fenced(&brokers, nodes[2], nodes[victim]).await;
             assert!(expected_ms.contains(&started.elapsed().as_millis()), "{:?}", started.elapsed());
+        });
+    }
+}
+
+/// Pauses `leader` for `seconds` with an `acks=1` write in its socket. Returns the write's error code, and the time
+/// from the end of the pause to the response.
+async fn produce_during_pause(brokers: &Brokers, client: &mut Client, leader: usize, seconds: u64) -> (i16, Duration) {
+    brokers.with_cluster(move |cluster| cluster.pause(leader)).await;
+    let resume = async {
+        sleep(Duration::from_secs(seconds)).await;
+        brokers.with_cluster(move |cluster| cluster.resume(leader)).await;
+        Instant::now()
+    };
+    let (response, resumed_at) = tokio::join!(biased; client.produce("t", 1, "backlog"), resume);
+    (response.0, resumed_at.elapsed())
+}
+
+#[test]
+fn leader_that_was_fenced_during_a_pause_rejects_writes_with_acks_1() {
+    for victim in [0, 1] {
+        run_cluster(async move |brokers, nodes| {
+            let replicas = [0, 1, 2].map(|after| nodes[(victim + after) % 3]);
+            let mut client = create_replicated_topic(&brokers, &replicas).await;
+            // Without a flush, the write is complete before the leader receives any metadata.
+            client.alter_config("t", "flush.mode", "async").await;
+            sleep(Duration::from_secs(1)).await;
+            let (error, _) = produce_during_pause(&brokers, &mut client, replicas[0], 15).await;
+            assert_eq!(error, ErrorCode::NotLeaderOrFollower.code());
+        });
+    }
+}
+
+#[test]
+fn paused_leader_without_a_quorum_acknowledges_writes_with_acks_1() {
+    for (seconds, expected_ms) in [(3, 0..500), (15, 4_900..6_000)] {
+        run_cluster(async move |brokers, [first, second, leader]| {
+            let mut client = create_replicated_topic(&brokers, &[leader, first, second]).await;
+            // A heartbeat that fails before the pause would make the leader disconnect its clients when it resumes.
+            brokers.with_cluster(move |cluster| cluster.pause(leader)).await;
+            for node in [first, second] {
+                brokers.with_cluster(move |cluster| cluster.kill(node, CrashMode::Process)).await;
+            }
+            let (error, delay) = produce_during_pause(&brokers, &mut client, leader, seconds).await;
+            assert_eq!(error, 0);
+            assert!(expected_ms.contains(&delay.as_millis()), "{delay:?}");
         });
     }
 }
@@ -86,4 +133,43 @@ fn followers_that_have_left_the_isr_replace_an_unreachable_leader() {
         until(&brokers, first, "all replicas are in sync", |image| partition(image).isr().len() == 3).await;
         assert_eq!(Client::new(brokers.connect(first).await).produce("t", -1, "second").await, (0, 1));
     });
+}
+
+#[test]
+fn unreachable_leader_of_two_replicas_keeps_its_records_and_shrinks_the_isr() {
+    let trace = run_cluster(async |brokers, [_, follower, leader]| {
+        let mut client = create_replicated_topic(&brokers, &[leader, follower]).await;
+        set_link(&brokers, follower, leader, Link::Rejected).await;
+        assert_eq!(client.produce("t", 1, "unreplicated").await, (0, 1));
+        sleep(Duration::from_secs(25)).await;
+        until(&brokers, leader, "the leader is alone", |image| partition(image).isr() == [node_id(leader)]).await;
+        assert_eq!(Client::new(brokers.connect(leader).await).produce("t", -1, "last").await, (0, 2));
+    });
+    assert!(trace.iter().any(|line| line.contains("WARN shrank the ISR")));
+}
+
+/// No fetch fails in this test, because the unreachable broker has handed over its leadership before.
+#[test]
+fn restarts_do_not_return_leaderships_to_an_unreachable_broker() {
+    let trace = run_cluster(async |brokers, [first, second, preferred]| {
+        create_replicated_topic(&brokers, &[preferred, first, second]).await;
+        let elect = ElectLeadersRequest::default().with_topic_partitions(None);
+        for node in [preferred, second] {
+            brokers.stop(node).await;
+            brokers.with_cluster(move |cluster| cluster.kill(node, CrashMode::Process)).await;
+            for follower in [first, second] {
+                set_link(&brokers, follower, preferred, Link::Blocked).await;
+            }
+            brokers.with_cluster(move |cluster| cluster.boot(node)).await;
+            brokers.wait_for_start(node).await.expect("the broker should restart");
+            until(&brokers, first, "all replicas are in sync", |image| partition(image).isr().len() == 3).await;
+            sleep(Duration::from_secs(15)).await;
+            let mut client = Client::new(brokers.connect(first).await);
+            client.call(&elect, 1).await;
+            sleep(Duration::from_secs(1)).await;
+            assert_eq!(client.produce("t", -1, "same leader").await.0, 0);
+        }
+    });
+    // Stale DNS entries look the same for this long, so the broker stays ready.
+    assert!(!trace.iter().any(|line| line.contains("other brokers cannot connect to this broker")));
 }

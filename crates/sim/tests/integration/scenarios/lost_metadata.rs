@@ -6,6 +6,7 @@ use chronik_env::fs::Disk;
 use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, SimDisk};
 use chronik_metadata::Image;
 use chronik_metadata::record::QuorumMember;
+use chronik_protocol::batch::BatchHeader;
 use chronik_sim::cluster::Cluster;
 use chronik_sim::files::{Files, read_files, write_files};
 use chronik_sim::script::Brokers;
@@ -217,6 +218,59 @@ fn corrupt_quorum_state_slot_hides_the_loss_of_the_last_flush() {
         assert_eq!(brokers.wait_for_start(voter).await, Ok(()));
         let mut client = Client::new(brokers.connect(voter).await);
         assert_eq!(client.config("t", "retention.ms").await, "604800000", "the config should have its default again");
+    });
+}
+
+/// Crashes all nodes, and starts only the founder. Its metadata log is cut before the second member's entry, and it has
+/// lost its recovery points and the `deleted` files.
+async fn launch_founder_with_its_first_entries(brokers: &Brokers, deleted: &[&str]) {
+    create_replicated_topic(brokers, &[0, 1, 2]).await;
+    until_healthy(brokers).await;
+    let mut ids = member_ids(brokers).await;
+    ids.sort_unstable();
+    let second_member_offset = ids[1] as i64 - 1;
+    for node in 0..3 {
+        crash(brokers, node, CrashMode::KeepAll).await;
+    }
+
+    let founder_disk = disk(brokers, 0).await;
+    let files = read_files(&founder_disk, METADATA_DIR);
+    let segment = last_segment(&files);
+    let mut length = 0;
+    while let Some(header) = BatchHeader::parse(&files[segment][length..])
+        && header.base_offset.0 < second_member_offset
+    {
+        length += header.size().unwrap();
+    }
+    founder_disk.corrupt(&Path::new(METADATA_DIR).join(segment), |bytes| bytes.truncate(length)).unwrap();
+    for name in [deleted, &["recovery-point-offset-checkpoint"]].concat() {
+        let path = Path::new("/data").join(name);
+        if founder_disk.exists(&path).unwrap() {
+            founder_disk.remove_file(&path).unwrap();
+        }
+    }
+    launch(brokers, 0).await;
+}
+
+#[test]
+fn founder_with_a_cut_log_waits_if_one_file_shows_that_it_has_peers() {
+    for deleted in ["quorum-members", "__meta-0/quorum-state"] {
+        run_cluster(async move |brokers, _| {
+            launch_founder_with_its_first_entries(&brokers, &[deleted]).await;
+            sleep(ELECTION_PERIOD).await;
+            assert_eq!(brokers.with_cluster(|cluster| cluster.start_result(0)).await, None, "{deleted}");
+        });
+    }
+}
+
+/// Found by seed 754. See "Corruption is not always detected or repaired" in docs/limitations.md.
+#[test]
+fn founder_that_loses_all_evidence_of_its_peers_runs_alone() {
+    run_cluster(async |brokers, _| {
+        brokers.with_cluster(|cluster| cluster.set_checked(0, false)).await;
+        launch_founder_with_its_first_entries(&brokers, &["quorum-members", "__meta-0/quorum-state"]).await;
+        assert_eq!(brokers.wait_for_start(0).await, Ok(()));
+        assert_eq!(member_ids(&brokers).await.len(), 1);
     });
 }
 

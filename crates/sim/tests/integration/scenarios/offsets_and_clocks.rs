@@ -52,14 +52,14 @@ async fn until_only_isr_member(brokers: &Brokers, node: usize) {
     until(brokers, node, "the ISR shrinks to one member", is_only).await;
 }
 
-async fn cut_off(brokers: &Brokers, node: usize, others: [usize; 2]) {
+pub async fn cut_off(brokers: &Brokers, node: usize, others: [usize; 2]) {
     for other in others {
         brokers.with_cluster(move |cluster| cluster.partition(&name(node), &name(other))).await;
     }
 }
 
 /// Returns a group that `node` coordinates while all three brokers are running.
-async fn group_of(brokers: &Brokers, node: usize) -> &'static str {
+pub async fn group_of(brokers: &Brokers, node: usize) -> &'static str {
     let image = brokers.with_cluster(move |cluster| cluster.controllers()()[node].image()).await;
     let is_coordinated = |group: &&str| image.coordinator_of(group) == Some(BrokerId(node as i32 + 1));
     GROUPS.into_iter().find(is_coordinated).expect("each broker should coordinate one of the groups")

@@ -81,3 +81,23 @@ fn cold_start_does_not_wait_for_a_partition_without_a_leader() {
         }
     });
 }
+
+#[test]
+fn silent_node_counts_as_down_before_it_is_fenced() {
+    let settings = [SETTINGS[0], ("broker.session.timeout.ms", "60000")];
+    run_cluster_with(&settings, async |brokers, [controller, leader, follower]| {
+        create_replicated_topic(&brokers, &[leader, follower, controller]).await;
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(get(&brokers, leader, "/safe-to-stop").await.0, 200);
+
+        brokers.with_cluster(move |cluster| cluster.pause(follower)).await;
+        sleep(Duration::from_secs(4)).await;
+        for node in [controller, leader] {
+            let (status, body) = get(&brokers, node, "/safe-to-stop").await;
+            assert!(status == 503 && body.contains("no majority") && body.contains("t-0 would reject"), "{body}");
+        }
+
+        brokers.with_cluster(move |cluster| cluster.resume(follower)).await;
+        until_response(&brokers, leader, "/safe-to-stop", (200, "safe to stop")).await;
+    });
+}

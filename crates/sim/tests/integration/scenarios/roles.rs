@@ -8,6 +8,7 @@ use chronik_metadata::record::QuorumMember;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::{DescribeClusterRequest, MetadataRequest};
 use chronik_protocol::types::PartitionId;
+use chronik_sim::Link;
 use chronik_sim::cluster::{CLUSTER_ID, Cluster, Options, name, node_id};
 use chronik_sim::script::{Brokers, simulate};
 use tokio::time::{Duration, sleep, timeout};
@@ -115,6 +116,24 @@ fn killed_broker_without_a_controller_listener_is_fenced_early() {
 }
 
 #[test]
+fn unreachable_broker_without_a_controller_listener_is_fenced_early_only_if_it_was_killed() {
+    for is_killed in [true, false] {
+        run(1, 1, &[CONTROLLER, BROKER, BROKER], async move |brokers| {
+            sleep(Duration::from_secs(1)).await;
+            let fault = move |cluster: &mut Cluster| {
+                if is_killed {
+                    cluster.kill(2, CrashMode::Process);
+                }
+                cluster.set_link(&name(0), &name(2), Link::Down);
+            };
+            brokers.with_cluster(fault).await;
+            let limit = Duration::from_secs(if is_killed { 2 } else { 5 });
+            assert_eq!(timeout(limit, until_fenced(&brokers, 0, 2)).await.is_ok(), is_killed);
+        });
+    }
+}
+
+#[test]
 fn records_survive_the_loss_of_each_node_and_its_disk() {
     for seed in 1..=3 {
         run(seed, 3, &[CONTROLLER, CONTROLLER, CONTROLLER, BROKER, BROKER, BROKER], async |brokers| {
@@ -218,4 +237,24 @@ fn combined_node_changes_its_roles_only_when_that_is_safe() {
         wait_until_started(&brokers, 0..4).await;
         produce(&brokers, &[1, 2], "next").await;
     });
+}
+
+/// The controller listener of the misconfigured broker works, so the broker keeps its session.
+#[test]
+fn followers_replace_a_leader_whose_address_leads_to_another_broker() {
+    const MISCONFIGURED: Settings = &[
+        ("listeners", "PLAINTEXT://0.0.0.0:9092,CONTROLLER://0.0.0.0:9093"),
+        ("advertised.listeners", "PLAINTEXT://broker-1:9092,CONTROLLER://:9093"),
+    ];
+    let trace = run(0, 3, &[COMBINED, COMBINED, MISCONFIGURED], async |brokers| {
+        let mut client = Client::new(brokers.connect(0).await);
+        assert_eq!(client.call(&create_topic_request(&[2, 0, 1]), 5).await.topics[0].error_code, 0);
+        let has_moved = |image: &Image| {
+            let partition = image.topic("t").map(|topic| &topic.partitions()[0]);
+            partition.is_some_and(|partition| partition.leader == node_id(0) && partition.isr().len() == 3)
+        };
+        until(&brokers, 0, "a follower leads all replicas", has_moved).await;
+        assert_eq!(client.produce("t", -1, "first").await, (0, 0));
+    });
+    assert!(trace.iter().any(|line| line.contains("the address of broker 3 leads to node 1")));
 }

@@ -177,6 +177,41 @@ fn emptied_compacted_segment_is_repaired_only_if_the_index_summaries_are_intact(
     }
 }
 
+/// Stops a broker and corrupts its records with the given keys.
+async fn stop_and_corrupt(brokers: &Brokers, node: usize, observer: usize, keys: &[&str]) {
+    brokers.stop(node).await;
+    crash(brokers, node, observer).await;
+    let disk = brokers.with_cluster(move |cluster| cluster.disk(node)).await;
+    for key in keys {
+        let corrupt = |bytes: &mut Vec<u8>| {
+            let position = bytes.windows(key.len()).position(|window| window == key.as_bytes());
+            bytes[position.expect("the segment should have the key")] ^= 1;
+        };
+        disk.corrupt(Path::new("/data/t-0/00000000000000000000.log"), corrupt).expect("the segment should exist");
+    }
+}
+
+#[test]
+fn start_of_compacted_range_is_repaired_from_replica_that_has_lost_its_end() {
+    let trace = run_cluster_with(&[], async |brokers, [controller, leader, follower]| {
+        let mut client = create_replicated_topic(&brokers, &[leader, follower]).await;
+        client.alter_config("t", "cleanup.policy", "compact").await;
+        for offset in 1..=5 {
+            put(&mut client, &format!("key-{offset}"), Some(&format!("value-{offset}"))).await;
+        }
+        stop_and_corrupt(&brokers, follower, controller, &["key-4"]).await;
+        stop_and_corrupt(&brokers, leader, controller, &["key-3", "key-4"]).await;
+        restart(&brokers, follower).await;
+        restart(&brokers, leader).await;
+
+        let mut client = Client::new(brokers.connect(leader).await);
+        let is_repaired = async { while client.fetch("t", 3).await.1 != ["value-3"] {} };
+        wait_for(&brokers, "the leader serves offset 3", is_repaired).await;
+        assert_ne!(client.fetch("t", 4).await.0, 0);
+    });
+    assert!(trace.iter().any(|line| line.contains("from_offset=3 to_offset=5")), "both should be in one range");
+}
+
 /// Writes the key `last` while the follower is down, makes the leader lose its compacted segments, and starts both.
 /// Returns when the leader has failed to repair them in place.
 async fn lose_segments_of_only_in_sync_replica(brokers: &Brokers, [controller, leader, follower]: [usize; 3]) {
