@@ -465,6 +465,14 @@ impl Plan {
         }
     }
 
+    /// Returns the node of each scheduled fault that makes a disk run out of space.
+    pub(crate) fn full_disk_nodes(&self) -> impl Iterator<Item = usize> {
+        self.choices().schedule.into_iter().filter_map(|scheduled| match scheduled.fault {
+            Fault::FullDisk { node, .. } | Fault::FailingDisk { node, failure: Failure::NoSpace, .. } => Some(node),
+            _ => None,
+        })
+    }
+
     /// Returns the fault schedule in time order.
     fn schedule(&self, rng: &mut Rng) -> Vec<ScheduledFault> {
         let mut faults = Vec::new();

@@ -28,6 +28,8 @@ pub struct RecordChecker {
     ends: BTreeMap<i32, i64>,
     /// The log start offset of each partition, which DeleteRecords requests and retention advance.
     starts: BTreeMap<i32, Register>,
+    /// For each partition, the offset after the last acknowledged record with an expired timestamp.
+    expired_ends: BTreeMap<i32, i64>,
 }
 
 impl RecordChecker {
@@ -83,6 +85,22 @@ impl RecordChecker {
     /// Returns whether a DeleteRecords request may have deleted the record at this position.
     pub fn may_be_deleted(&mut self, (partition, offset): Position) -> bool {
         self.log_start(partition).upper_bound() > offset
+    }
+
+    /// Records that all records below this position have a timestamp that retention has expired.
+    pub fn expire_below(&mut self, (partition, offset): Position) {
+        self.expired_ends.insert(partition, offset);
+    }
+
+    /// Returns whether the record at this position has a timestamp that retention has expired.
+    pub fn is_expired(&self, (partition, offset): Position) -> bool {
+        self.expired_ends.get(&partition).is_some_and(|end| offset < *end)
+    }
+
+    /// Returns whether a follower whose disk was full may start at this position, above the leader's log start offset.
+    /// Such a follower deletes expired records without waiting for the leader (decision 0044).
+    pub fn allows_later_start(&self, leader_start: i64, (partition, offset): Position) -> bool {
+        offset > leader_start && self.is_expired((partition, offset - 1))
     }
 
     /// Checks the log start offset that a partition reports after all faults have ended.

@@ -306,6 +306,17 @@ fn injected_violations() -> Vec<(&'static str, Vec<String>)> {
 }
 
 #[test]
+fn follower_with_a_full_disk_may_lack_only_expired_records() {
+    let mut records = RecordChecker::default();
+    records.expire_below((1, 36));
+
+    assert!(records.allows_later_start(20, (1, 36)));
+    assert!(!records.allows_later_start(20, (1, 37)), "the record at offset 36 has not expired");
+    assert!(!records.allows_later_start(20, (1, 19)), "the follower has kept a deleted record");
+    assert!(!records.allows_later_start(20, (0, 36)), "no record of this partition has expired");
+}
+
+#[test]
 fn valid_histories_have_no_violations() {
     assert_eq!(check_images(&images(&log()), &images(&log())), [""; 0]);
     assert_eq!(check_records(|records| records.record_ack(record_id(1), (0, 1)), &[(0, 0), (1, 1)]), [""; 0]);

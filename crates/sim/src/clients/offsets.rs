@@ -2,6 +2,7 @@
 
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use chronik_protocol::messages::{BrokerId, ListOffsetsRequest};
+use chronik_protocol::types::DEBUGGING_CONSUMER;
 use tokio::time::sleep;
 
 use super::{Client, RETRY_BACKOFF, RunContext};
@@ -34,9 +35,18 @@ pub async fn watch(run: RunContext, partition: i32) {
 
 /// Sends ListOffsets to the leader. Returns the offset, or `None` if the request fails.
 pub(super) async fn list(client: &mut Client, partition: i32, timestamp: i64) -> Option<i64> {
+    list_as(client, BrokerId(-1), partition, timestamp).await
+}
+
+/// Returns the log start offset of the replica on the client's fixed broker, or `None` if the request fails.
+pub(super) async fn replica_start(client: &mut Client, partition: i32) -> Option<i64> {
+    list_as(client, DEBUGGING_CONSUMER, partition, EARLIEST).await
+}
+
+async fn list_as(client: &mut Client, replica_id: BrokerId, partition: i32, timestamp: i64) -> Option<i64> {
     let request_partition = ListOffsetsPartition::default().with_partition_index(partition).with_timestamp(timestamp);
     let topic = ListOffsetsTopic::default().with_name(client.run.topic_name()).with_partitions(vec![request_partition]);
-    let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
+    let request = ListOffsetsRequest::default().with_replica_id(replica_id).with_topics(vec![topic]);
     client.use_leader(partition).await;
     let response = client.call(&request, 7).await?;
     let result = response.topics.into_iter().next()?.partitions.into_iter().next()?;

@@ -18,6 +18,7 @@ use super::fetch_session::FetchSession;
 use super::offsets::{self, EARLIEST};
 use super::{Client, PARTITIONS, RETRY_BACKOFF, RunContext, topics};
 use crate::checks::records::{Position, RecordId};
+use crate::cluster;
 use crate::sim_env::{elapsed_ms, wall_ms};
 
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
@@ -70,6 +71,9 @@ pub async fn produce(run: RunContext, parameters: Producer) {
             match send(&mut client, partition, acks, &batch).await {
                 ProduceResult::Acked(base) => {
                     max_end = base + count as i64;
+                    if is_expired {
+                        run.history.lock().records.expire_below((partition, max_end));
+                    }
                     record_acks(&client.run, RecordId { producer, number }, count, (partition, base));
                     break;
                 }
@@ -333,7 +337,8 @@ pub async fn audit(run: &RunContext) {
             let start = offsets::list(&mut client, partition, EARLIEST).await.ok_or("L1: ListOffsets fails")?;
             let on_leader = read_all(&mut client, partition, start).await?;
             for replica in topics::replicas(run, partition).await {
-                let on_replica = read_all(&mut Client::new(&run.only(&replica)), partition, start).await?;
+                let (replica_start, on_replica) = read_replica(&run.only(&replica), partition, start).await?;
+                let on_leader = on_leader.clone().split_off(&(partition, replica_start));
                 if on_replica != on_leader {
                     let differs = |key: &&(i32, i64)| on_replica.get(key) != on_leader.get(key);
                     let first = on_replica.keys().chain(on_leader.keys()).filter(differs).min();
@@ -353,6 +358,29 @@ pub async fn audit(run: &RunContext) {
     let violations = run.history.lock().records.check(&final_read);
     violations.into_iter().for_each(|violation| run.report(Err(violation)));
     run.trace.note(format_args!("{} audited {} records", run.name, final_read.len()));
+}
+
+/// Returns the log start offset and the records of the replica on `run.broker`. Fails unless the replica starts at
+/// `leader_start`, or its disk was full and it lacks only expired records.
+async fn read_replica(
+    run: &RunContext,
+    partition: i32,
+    leader_start: i64,
+) -> Result<(i64, BTreeMap<Position, RecordId>), String> {
+    let mut client = Client::new(run);
+    let violation = match read_all(&mut client, partition, leader_start).await {
+        Ok(records) => return Ok((leader_start, records)),
+        Err(violation) => violation,
+    };
+
+    let has_expired_records = run.history.lock().records.is_expired((partition, leader_start));
+    if !has_expired_records || !run.plan.full_disk_nodes().any(|node| cluster::name(node) == run.broker) {
+        return Err(violation);
+    }
+
+    let is_allowed = |start: &i64| run.history.lock().records.allows_later_start(leader_start, (partition, *start));
+    let start = offsets::replica_start(&mut client, partition).await.filter(is_allowed).ok_or(violation)?;
+    Ok((start, read_all(&mut client, partition, start).await?))
 }
 
 /// Reads a partition up to its high watermark. Fails unless its log start offset is `start`.
