@@ -15,7 +15,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// The time after a pause at which the broker stops trying to catch up, because the cluster may have no controller.
 const CATCH_UP_TIMEOUT_MS: u64 = 5_000;
 
-/// Tracks whether the broker is resuming: it was paused, and has not yet caught up with the metadata log or given up.
+/// Tracks whether the broker is resuming: it was paused, and has not caught up with the metadata log or timed out.
 #[derive(Default)]
 pub(crate) struct PauseDetector {
     /// The monotonic time from which the broker counts as resuming, or `None` on a standalone node.
