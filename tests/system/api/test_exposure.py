@@ -140,7 +140,7 @@ def test_stalled_tail_is_disconnected_and_does_not_delay_another(start_cluster):
             duplicate.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         before = resident_mib(cluster[1].pid)
         for offset in range(16):
-            reference.fill(cluster, "fast", [1], b"v" * 900_000)
+            api.produce("fast", {"value": "v" * 900_000})
             assert [record["offset"] for record in reader.next("records")["records"]] == [f"{offset}"]
         assert not can_open_stream(api) and resident_mib(cluster[1].pid) - before < 200
         wait_until("the stalled stream is closed", lambda: can_open_stream(api), interval_s=0.25)

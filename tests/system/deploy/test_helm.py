@@ -89,7 +89,7 @@ def test_update_stops_at_a_pod_that_does_not_start_and_can_be_rolled_back(kubern
         old.write_files(volume)
     assert "num.partitions" not in (old.volumes["config"] / "server.properties").read_text()
     assert "single" in before["chronik-2"].pre_stop.stdout + before["chronik-2"].pre_stop.stderr
-    terminal.run(f"helm rollback chronik; kubectl delete pod chronik-2 --wait=false; {WAIT}")
+    terminal.run(f"helm rollback chronik; kubectl delete pod chronik-2 --wait=false --ignore-not-found; {WAIT}")
     terminal.wait_for(f"{CLI} cluster status")
     assert before["chronik-0"].is_alive() and before["chronik-1"].is_alive()
 
