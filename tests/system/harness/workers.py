@@ -28,6 +28,7 @@ COMMIT_ERRORS = LOST_RESPONSE_ERRORS | {
     KafkaError._WAIT_COORD,
     KafkaError._DESTROY,
     KafkaError.NOT_COORDINATOR,
+    KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
     KafkaError.COORDINATOR_NOT_AVAILABLE,
 }
 """The errors with which an offset commit may fail while the client rediscovers its coordinator."""

@@ -1,6 +1,7 @@
 """Committed and pending offsets cost what their requests contain, however many there are already."""
 
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -120,3 +121,27 @@ def test_a_million_overwritten_offsets_take_100_mb(start_cluster: Callable[..., 
             assert_accepted(coordinator(cluster, group).request(request, TIMEOUT_S))
         cluster.wait_until(f"the offsets take at most 100 MB instead of {used_mb():.0f}", lambda: used_mb() <= 100)
         print(f"overwritten {offset} times: {used_mb():.0f} MB")
+
+
+def test_controller_change_does_not_send_clients_away_from_their_coordinator(
+    start_cluster: Callable[..., Cluster],
+) -> None:
+    cluster = start_cluster(nodes=3)
+    create_topic(cluster, 1)
+    controller = cluster.controller()
+    node = next(node for node in cluster if node is not controller)
+    name = node.coordinated_group()
+    requests = [
+        OffsetCommitRequest[8](group_id=name, topics=offsets(1, 7)),
+        Transaction(cluster, name).staging(name, 1, 8),
+    ]
+
+    controller.suspend()
+    with ThreadPoolExecutor() as pool:
+        responses = list(pool.map(lambda request: node.request(request, TIMEOUT_S), requests))
+    codes = {errors.for_code(response.topics[0].partitions[0].error_code) for response in responses}
+    assert codes <= {errors.NoError, errors.CoordinatorLoadInProgressError}
+    for request in requests:
+        assert_accepted(node.request(request, TIMEOUT_S))
+    assert RawClient(cluster, [node]).describe_quorum().leader_id != controller.number
+    controller.resume()

@@ -14,7 +14,7 @@ use chronik_metadata::request::{
 };
 use chronik_protocol::MAX_STRING_BYTES;
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::types::{Offset, PartitionId, TopicId};
+use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use chronik_quorum::{ControllerOptions, SubmitError};
 use tokio::sync::oneshot;
 use tracing::{info, warn};
@@ -100,6 +100,7 @@ impl Groups {
         let acks = config.groups.commit_acks;
         let budget_bytes = self.controller.image().group_bytes_limit(owner, config.groups.offsets_budget_bytes);
         let budget = Some((String::from(&**owner), budget_bytes));
+        let epoch = self.controller.epoch();
         let queued = self.change_group(&group_id, committer.since, committer.generation < 0, |state, now_ms, _| {
             let rejected = match &mut state.group {
                 AnyGroup::Classic(group) => {
@@ -151,7 +152,15 @@ impl Groups {
                 Err(e.code())
             }
             Ok(other) => unreachable!("internal error: wrong response type for CommitOffsets: {other:?}"),
-            Err(e) => Err(coordinator_error(&e)),
+            Err(e) => Err(self.commit_error(&e, epoch)),
+        }
+    }
+
+    /// Returns the error code for offsets that were submitted in the controller epoch `epoch`.
+    fn commit_error(&self, error: &SubmitError, epoch: LeaderEpoch) -> ErrorCode {
+        match self.controller.is_transient(error, epoch) {
+            true => ErrorCode::CoordinatorLoadInProgress,
+            false => coordinator_error(error),
         }
     }
 
@@ -173,6 +182,7 @@ impl Groups {
         let CommitOffsets { group_id, topics, .. } = commit;
         let budget_bytes =
             self.controller.image().group_bytes_limit(owner, self.settings.config().groups.offsets_budget_bytes);
+        let epoch = self.controller.epoch();
         let queued = self.change_group(&group_id, committer.since, generation < 0, |state, _, _| {
             state.keeps_timer = true;
             let checked = match &state.group {
@@ -198,7 +208,7 @@ impl Groups {
             checked.map(|()| self.controller.queue(Request::Transactions(Transactions::new(vec![operation]))))
         });
         let queued = queued.map_err(|load_error| load_error.error(ErrorCode::IllegalGeneration))??;
-        let result = match queued.await.map_err(|e| coordinator_error(&e))? {
+        let result = match queued.await.map_err(|e| self.commit_error(&e, epoch))? {
             Response::Transactions(mut results) => results.pop().ok_or(ErrorCode::CoordinatorNotAvailable)?,
             other => unreachable!("internal error: wrong response type for Transactions: {other:?}"),
         };

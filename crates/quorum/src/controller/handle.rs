@@ -393,6 +393,22 @@ impl ControllerHandle {
         self.log.leader().controller
     }
 
+    /// Returns the latest controller epoch that this node knows.
+    pub fn epoch(&self) -> LeaderEpoch {
+        self.log.leader().epoch
+    }
+
+    /// Returns whether a request that was submitted in `epoch` failed only because the controller was busy or was
+    /// replaced. Its client should then retry on this node. A client that is told to find its coordinator again
+    /// disconnects, which a change of controller does not cause in Kafka.
+    pub fn is_transient(&self, error: &SubmitError, epoch: LeaderEpoch) -> bool {
+        match error {
+            SubmitError::Busy => true,
+            SubmitError::NotController | SubmitError::OutcomeUnknown => self.epoch() != epoch,
+            _ => false,
+        }
+    }
+
     /// Waits until the local metadata image contains every change that was acknowledged on any node before this call.
     /// Concurrent calls share one round trip to the voters.
     ///

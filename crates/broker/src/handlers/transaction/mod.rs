@@ -32,7 +32,7 @@ const MARKER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// # Errors
 ///
 /// Returns the coordinator's error. If the controller is unavailable or the feature level is too low, returns
-/// `COORDINATOR_NOT_AVAILABLE`, which clients retry for every transaction API.
+/// `COORDINATOR_NOT_AVAILABLE` or `COORDINATOR_LOAD_IN_PROGRESS`, which clients retry for every transaction API.
 pub(super) async fn submit(
     cx: &Context<'_>,
     operation: TransactionOperation,
@@ -42,13 +42,14 @@ pub(super) async fn submit(
     let is_for_coordinator = !matches!(operation, TransactionOperation::Abort { .. });
     let receipt =
         is_for_coordinator.then_some(Receipt { arrival: cx.origin.arrival, sent_after: *cx.origin.sent_after.lock() });
+    let epoch = cx.broker.controller.epoch();
     let result = if cx.broker.controller.image().supports_transactions() {
-        cx.broker
-            .partitions
-            .transactions
-            .submit(operation, receipt)
-            .await
-            .map_err(|_| ErrorCode::CoordinatorNotAvailable)?
+        cx.broker.partitions.transactions.submit(operation, receipt).await.map_err(|error| {
+            match cx.broker.controller.is_transient(&error, epoch) {
+                true => ErrorCode::CoordinatorLoadInProgress,
+                false => ErrorCode::CoordinatorNotAvailable,
+            }
+        })?
     } else {
         Err(TransactionError::Unsupported)
     };

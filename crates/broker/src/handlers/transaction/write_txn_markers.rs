@@ -82,7 +82,7 @@ async fn abort(cx: &Context<'_>, producer: Producer, name: &str, index: Partitio
         let operation = TransactionOperation::Abort { transactional_id, producer: Some(producer) };
         return match submit(cx, operation, false).await {
             Ok(_) => Ok(()),
-            Err(ErrorCode::CoordinatorNotAvailable) => Err(UNAVAILABLE),
+            Err(ErrorCode::CoordinatorNotAvailable | ErrorCode::CoordinatorLoadInProgress) => Err(UNAVAILABLE),
             Err(error) => Err(error),
         };
     }
