@@ -235,7 +235,7 @@ groups:
       - record: strimzi_certificate_expiration_timestamp_ms
         expr: chronik_certificate_expiration_timestamp_seconds * 1000
 
-  - name: chronik-quorum
+  - name: chronik-metadata-log
     rules:
       - alert: ChronikNoController
         expr: >-

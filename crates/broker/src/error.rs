@@ -1,11 +1,11 @@
 //! Errors that prevent a broker from starting.
 
 use chronik_metadata::feature_level::{FeatureLevelError, LATEST_LEVEL};
+use chronik_metadata_log::OpenError;
 use chronik_protocol::types::Offset;
-use chronik_quorum::OpenError;
 use chronik_storage::checkpoint::CheckpointError;
 
-use crate::directory::DataDirError;
+use crate::log_dir::DataDirError;
 
 /// Instructions that tell the operator how to rejoin a node whose local copy of the metadata is unusable. Following
 /// them is safe only if the remaining nodes have an active controller.
@@ -25,7 +25,7 @@ pub enum StartError {
     DataDir(#[from] DataDirError),
     /// The controller failed to start on this node's metadata log.
     #[error("cannot start the metadata controller: {0}")]
-    Metadata(#[from] chronik_quorum::StartError),
+    Metadata(#[from] chronik_metadata_log::StartError),
     /// The metadata log cannot be opened for a reason other than corruption, such as an I/O error or a newer format.
     #[error("cannot open the metadata log: {0}")]
     MetadataLog(OpenError),

@@ -1,8 +1,8 @@
 //! The Chronik broker: listeners, request handling, partition replication, group coordination and cluster membership.
 //!
 //! This crate owns the broker's asynchronous tasks and connects the other crates to the network, the disk and the
-//! clock. It does not define file formats (`chronik-storage`), implement Raft (`chronik-consensus` and
-//! `chronik-quorum`), or contain the state machines of the controller, replication and groups (`chronik-metadata`,
+//! clock. It does not define file formats (`chronik-storage`), implement Raft (`chronik-raft` and
+//! `chronik-metadata-log`), or contain the state machines of the controller, replication and groups (`chronik-metadata`,
 //! `chronik-replication` and `chronik-coordinator`).
 //!
 //! - [`Broker`] is a running node. [`Broker::start`] starts it and [`Broker::shutdown`] stops it cleanly.
@@ -11,7 +11,7 @@
 //! - [`recover_quorum`] forces a new metadata quorum after a majority of the voters is permanently lost.
 //!
 //! The private modules are layered in the order of their `mod` declarations: each may use only the modules declared
-//! after it. `cargo xtask tidy` enforces this.
+//! after it. So are the modules inside a group such as `cluster`. `cargo xtask tidy` enforces this.
 //!
 //! # Examples
 //!
@@ -43,82 +43,40 @@
 //! assert!(port.is_some_and(|port| port != 0));
 //! ```
 
-mod start;
-
-mod maintenance;
-
-mod clock;
+mod server;
 
 mod http;
 
 mod network;
 
-mod api;
+mod kafka;
 
-mod handlers;
-
-mod audit_topic;
-
-mod lifecycle;
-
-mod reconciler;
-
-mod replication;
-
-mod certificates;
-
-mod peers;
+mod cluster;
 
 mod groups;
 
 mod partitions;
 
-mod transaction_client;
-
 mod error;
 
-mod directory;
+mod log_dir;
+
+mod access;
+
+mod limits;
 
 mod metrics;
 
-mod backpressure;
+mod context;
 
-mod budget;
-
-mod quotas;
-
-mod authorization;
-
-mod wire;
-
-mod audit;
-
-mod topics;
-
-mod settings;
-
-mod offload;
-
-mod time_slice;
-
-mod origin;
-
-mod state;
-
-mod stop;
-
-mod log_limit;
-
-mod counter;
-
-pub use directory::{DataDirError, Identity};
+pub use context::settings::{LogLevel, Loggers, NoLoggers, ROOT_LOGGER};
 pub use error::StartError;
 pub use http::{
     AuthError, Caller, Credentials, Gateway, HttpConnection, Lag, LagAmount, LagSample, Login, NodeStatus, Permissions,
     Rates, ReplicaActivity, Report, ReportQuery, ResponseCharge, ResponseMeter, TopicActivity, TrafficSample,
 };
+pub use log_dir::{DataDirError, Identity};
 pub use metrics::Limit;
-pub use settings::{LogLevel, Loggers, NoLoggers, ROOT_LOGGER};
 #[cfg(test)]
-pub(crate) use start::testing;
-pub use start::{Broker, LeaderlessPartition, RecoverError, RecoveryReport, RemovedMember, recover_quorum};
+pub(crate) use server::start::testing;
+pub use server::start::{Broker, LeaderlessPartition, RecoverError, RecoveryReport, RemovedMember, recover_quorum};

@@ -21,45 +21,51 @@ const LOGGERS: &[&str] = &[
     "chronik",
     "chronik.start",
     "chronik_broker",
-    "chronik_broker.api",
-    "chronik_broker.audit",
-    "chronik_broker.audit_topic",
-    "chronik_broker.authorization.access",
-    "chronik_broker.backpressure.responses",
-    "chronik_broker.budget",
-    "chronik_broker.certificates",
-    "chronik_broker.clock",
-    "chronik_broker.directory.checkpoints",
-    "chronik_broker.directory.data_dir",
-    "chronik_broker.directory.log_dirs",
-    "chronik_broker.directory.members_file",
-    "chronik_broker.directory.reserve",
-    "chronik_broker.directory.strays",
+    "chronik_broker.access.audit",
+    "chronik_broker.access.authorization.access",
+    "chronik_broker.cluster.audit_topic",
+    "chronik_broker.cluster.certificates",
+    "chronik_broker.cluster.lifecycle.initial_topics",
+    "chronik_broker.cluster.lifecycle.initial_users",
+    "chronik_broker.cluster.lifecycle.joining",
+    "chronik_broker.cluster.lifecycle.log_reports",
+    "chronik_broker.cluster.lifecycle.manager",
+    "chronik_broker.cluster.lifecycle.min_insync_replicas",
+    "chronik_broker.cluster.lifecycle.registration",
+    "chronik_broker.cluster.peers.link",
+    "chronik_broker.cluster.peers.polling",
+    "chronik_broker.cluster.peers.resolver",
+    "chronik_broker.cluster.reconciler",
+    "chronik_broker.cluster.replication.fetcher",
+    "chronik_broker.cluster.replication.repair",
+    "chronik_broker.context.log_limit",
+    "chronik_broker.context.settings",
     "chronik_broker.groups.background",
     "chronik_broker.groups.consumer",
     "chronik_broker.groups.offsets",
     "chronik_broker.groups.store",
-    "chronik_broker.handlers.admin.broker_loggers",
-    "chronik_broker.handlers.admin.config_changes",
-    "chronik_broker.handlers.admin.describe_log_dirs",
-    "chronik_broker.handlers.admin.partition_reassignments",
-    "chronik_broker.handlers.cluster.auto_create",
-    "chronik_broker.handlers.data.delete_records",
-    "chronik_broker.handlers.data.fetch",
-    "chronik_broker.handlers.data.fetch_session",
-    "chronik_broker.handlers.data.init_producer_id",
-    "chronik_broker.handlers.data.list_offsets",
-    "chronik_broker.handlers.data.produce",
-    "chronik_broker.handlers.transaction",
     "chronik_broker.http.server",
-    "chronik_broker.lifecycle.initial_topics",
-    "chronik_broker.lifecycle.initial_users",
-    "chronik_broker.lifecycle.joining",
-    "chronik_broker.lifecycle.log_reports",
-    "chronik_broker.lifecycle.manager",
-    "chronik_broker.lifecycle.min_insync_replicas",
-    "chronik_broker.lifecycle.registration",
-    "chronik_broker.log_limit",
+    "chronik_broker.kafka.dispatch",
+    "chronik_broker.kafka.handlers.admin.broker_loggers",
+    "chronik_broker.kafka.handlers.admin.config_changes",
+    "chronik_broker.kafka.handlers.admin.describe_log_dirs",
+    "chronik_broker.kafka.handlers.admin.partition_reassignments",
+    "chronik_broker.kafka.handlers.cluster.auto_create",
+    "chronik_broker.kafka.handlers.data.delete_records",
+    "chronik_broker.kafka.handlers.data.fetch",
+    "chronik_broker.kafka.handlers.data.fetch_session",
+    "chronik_broker.kafka.handlers.data.init_producer_id",
+    "chronik_broker.kafka.handlers.data.list_offsets",
+    "chronik_broker.kafka.handlers.data.produce",
+    "chronik_broker.kafka.handlers.transaction",
+    "chronik_broker.limits.backpressure.responses",
+    "chronik_broker.limits.budget",
+    "chronik_broker.log_dir.checkpoints",
+    "chronik_broker.log_dir.data_dir",
+    "chronik_broker.log_dir.log_dirs",
+    "chronik_broker.log_dir.members_file",
+    "chronik_broker.log_dir.reserve",
+    "chronik_broker.log_dir.strays",
     "chronik_broker.network.authentication.jwks",
     "chronik_broker.network.authentication.sasl",
     "chronik_broker.network.authentication.tls",
@@ -81,25 +87,19 @@ const LOGGERS: &[&str] = &[
     "chronik_broker.partitions.partition.transactions",
     "chronik_broker.partitions.recovery",
     "chronik_broker.partitions.retention",
-    "chronik_broker.peers.link",
-    "chronik_broker.peers.polling",
-    "chronik_broker.peers.resolver",
-    "chronik_broker.reconciler",
-    "chronik_broker.replication.fetcher",
-    "chronik_broker.replication.repair",
-    "chronik_broker.settings",
-    "chronik_broker.start",
-    "chronik_broker.start.metadata",
-    "chronik_quorum",
-    "chronik_quorum.controller.brokers",
-    "chronik_quorum.controller.forward",
-    "chronik_quorum.controller.partition_changes",
-    "chronik_quorum.controller.task",
-    "chronik_quorum.controller.term",
-    "chronik_quorum.log.local.opened",
-    "chronik_quorum.log.local.standalone",
-    "chronik_quorum.log.raft.driver",
-    "chronik_quorum.log.raft.elections",
+    "chronik_broker.server.clock",
+    "chronik_broker.server.start",
+    "chronik_broker.server.start.metadata",
+    "chronik_metadata_log",
+    "chronik_metadata_log.controller.brokers",
+    "chronik_metadata_log.controller.forward",
+    "chronik_metadata_log.controller.partition_changes",
+    "chronik_metadata_log.controller.task",
+    "chronik_metadata_log.controller.term",
+    "chronik_metadata_log.log.local.opened",
+    "chronik_metadata_log.log.local.standalone",
+    "chronik_metadata_log.log.raft.driver",
+    "chronik_metadata_log.log.raft.elections",
     "chronik_storage",
     "chronik_storage.epoch_repair",
     "chronik_storage.journal.replay",
@@ -161,7 +161,7 @@ fn initial_targets(directives: Option<String>, log4j_level: Option<String>) -> R
     let targets = Targets::new().with_default(level);
     // Compose files often lower the root level. That must not hide the audit log, or the startup message for which
     // Testcontainers waits.
-    let kept = ["chronik::start", "chronik_broker::audit"].map(|target| (target, LevelFilter::INFO));
+    let kept = ["chronik::start", "chronik_broker::access::audit"].map(|target| (target, LevelFilter::INFO));
     Ok(if level < LevelFilter::INFO { targets.with_targets(kept) } else { targets })
 }
 
@@ -312,7 +312,7 @@ mod tests {
         let mut levels = levels("info,chronik_broker=debug,hyper=error");
         let level = |levels: &Levels, name: &str| levels.effective_levels()[name];
         assert_eq!(level(&levels, "root"), LogLevel::Info);
-        assert_eq!(level(&levels, "chronik_quorum"), LogLevel::Info);
+        assert_eq!(level(&levels, "chronik_metadata_log"), LogLevel::Info);
         assert_eq!(level(&levels, "chronik_broker"), LogLevel::Debug);
         assert_eq!(level(&levels, "chronik_broker.partitions.recovery"), LogLevel::Debug);
         assert_eq!(
@@ -381,8 +381,9 @@ mod tests {
     fn logger_table_matches_the_source_tree() {
         let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("crate directory should have a parent");
         let mut found = BTreeSet::from(["chronik".to_owned()]);
-        for name in ["chronik", "broker", "quorum", "storage"] {
-            let target = if name == "chronik" { name.to_owned() } else { format!("chronik_{name}") };
+        for name in ["chronik", "broker", "metadata-log", "storage"] {
+            let target =
+                if name == "chronik" { name.to_owned() } else { format!("chronik_{}", name.replace('-', "_")) };
             let src = crates.join(name).join("src");
             visit(&src, &mut |path, text| {
                 if ["use tracing::", " tracing::", "log_limited!"].iter().any(|marker| text.contains(marker)) {

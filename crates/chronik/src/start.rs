@@ -57,8 +57,8 @@ pub fn run(Run { start: args, supervision }: &Run) -> Result<(), Failure> {
             started = Broker::start(env, log, settings, config.clone()) => started.map_err(to_failure)?,
         };
         broker.serve_http(|gateway| match gateway.config().is_http_api_enabled {
-            true => chronik_api::routes(gateway).fallback_service(chronik_console::routes()),
-            false => chronik_api::routes(gateway),
+            true => chronik_http_api::routes(gateway).fallback_service(chronik_console::routes()),
+            false => chronik_http_api::routes(gateway),
         });
         let listeners =
             config.listeners.iter().zip(broker.addresses()).filter(|(listener, _)| !listener.authenticates());

@@ -1,8 +1,8 @@
 //! `chronik balance`: spreads replicas, bytes, preferred leaders and failover evenly over the nodes.
 
+use chronik_admin::assignment::Assignment;
 use chronik_metadata::balance::balance;
 use chronik_protocol::types::BrokerId;
-use chronik_views::assignment::Assignment;
 use clap::Args as ClapArgs;
 use serde_json::{Value, json};
 

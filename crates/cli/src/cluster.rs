@@ -3,15 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_admin::MAX_VOTER_LAG_MS;
+use chronik_admin::NODE_QUERY_TIMEOUT;
+use chronik_admin::disk_space::DiskUsage;
+use chronik_admin::redundancy::{self, missing_replicas, rack_problem};
+use chronik_admin::repair_steps::repair_steps;
+use chronik_admin::replicas::stored_topics;
 use chronik_client::{Client, ClientError, Metadata, Quorum, QuorumMember};
 use chronik_metadata::availability::{RackLoss, Redundancy};
 use chronik_protocol::api;
-use chronik_views::MAX_VOTER_LAG_MS;
-use chronik_views::NODE_QUERY_TIMEOUT;
-use chronik_views::disk_space::DiskUsage;
-use chronik_views::redundancy::{self, missing_replicas, rack_problem};
-use chronik_views::repair_steps::repair_steps;
-use chronik_views::replicas::stored_topics;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use tokio::time::timeout;

@@ -7,11 +7,11 @@
 
 use std::net::SocketAddr;
 
+use chronik_admin::disk_space::DiskUsage;
+use chronik_admin::repair_steps::repair_steps;
 use chronik_client::{BrokerConnection, Client};
 use chronik_config::HostPort;
 use chronik_protocol::error::ErrorCode;
-use chronik_views::disk_space::DiskUsage;
-use chronik_views::repair_steps::repair_steps;
 use clap::Args as ClapArgs;
 use serde_json::{Value, json};
 

@@ -1,9 +1,9 @@
 //! Reads `min.insync.replicas`, and counts the partitions that have fewer in-sync replicas.
 
+use chronik_admin::NODE_QUERY_TIMEOUT;
+use chronik_admin::replicas::stored_topics;
 use chronik_client::{Client, ClientError, Metadata, PartitionInfo, Resource, ResourceType};
 use chronik_metadata::image::MIN_INSYNC_REPLICAS;
-use chronik_views::NODE_QUERY_TIMEOUT;
-use chronik_views::replicas::stored_topics;
 use tokio::time::timeout;
 
 /// Returns a topic's `min.insync.replicas`.

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use chronik_admin::groups::query_offsets;
 use chronik_client::{Acks, Client, FetchLimits, Fetcher, Isolation, OffsetSpec, Producer, ProducerOptions};
 use chronik_env::clock::Clock;
 use chronik_env::real::RealClock;
-use chronik_views::groups::query_offsets;
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
 use tokio::time::Instant;

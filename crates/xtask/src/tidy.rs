@@ -15,14 +15,14 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("protocol", &[]),
     ("config", &["security"]),
     ("replication", &["protocol"]),
-    ("consensus", &["protocol"]),
+    ("raft", &["protocol"]),
     ("coordinator", &["metadata", "protocol"]),
     ("security", &[]),
     ("metadata", &["protocol", "security"]),
     ("storage", &["env", "protocol"]),
     ("tls", &["config", "env"]),
     ("client", &["config", "env", "protocol", "security", "tls"]),
-    ("quorum", &["consensus", "coordinator", "env", "protocol", "metadata", "storage"]),
+    ("metadata-log", &["raft", "coordinator", "env", "protocol", "metadata", "storage"]),
     (
         "broker",
         &[
@@ -34,20 +34,20 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "replication",
             "security",
             "storage",
-            "quorum",
+            "metadata-log",
             "tls",
         ],
     ),
-    ("views", &["client", "config", "env", "metadata", "protocol"]),
-    ("api", &["broker", "client", "config", "env", "metadata", "protocol", "security", "views"]),
+    ("admin", &["client", "config", "env", "metadata", "protocol"]),
+    ("http-api", &["broker", "client", "config", "env", "metadata", "protocol", "security", "admin"]),
     ("console", &[]),
-    ("cli", &["client", "config", "env", "metadata", "protocol", "security", "storage", "views"]),
-    ("chronik", &["allocator", "api", "broker", "cli", "config", "console", "env", "tls"]),
+    ("cli", &["client", "config", "env", "metadata", "protocol", "security", "storage", "admin"]),
+    ("chronik", &["allocator", "http-api", "broker", "cli", "config", "console", "env", "tls"]),
 ];
 /// Development crates, which are not part of the released binary.
 const DEVELOPMENT: &[&str] = &["bench", "sim", "xtask"];
 /// Crates that must not use I/O, clocks, randomness or tasks. They may not depend on any crate in `IMPURE`.
-const PURE: &[&str] = &["protocol", "config", "consensus", "metadata", "coordinator", "replication", "security"];
+const PURE: &[&str] = &["protocol", "config", "raft", "metadata", "coordinator", "replication", "security"];
 const IMPURE: &[&str] = &["tokio", "rand", "getrandom", "rustix", "socket2", "axum", "tracing-subscriber"];
 /// Direct uses of clocks, threads and other OS facilities, which are banned in production code. It must go through the
 /// `env` crate, so that the simulator can replace them.
@@ -75,6 +75,8 @@ const COMPOSITION_ROOT: &str = "chronik";
 /// The only file of the broker that may match on the API of a request, because it runs before dispatch. Any other rule
 /// for an API belongs in its definition (decision 0053).
 const SASL_EXCHANGE: &str = "crates/broker/src/network/authentication/sasl.rs";
+/// The broker modules that only group other modules, which are layered in turn.
+const MODULE_GROUPS: &[&str] = &["server", "kafka", "cluster", "access", "limits", "context"];
 const MAX_LINES: usize = 800;
 /// The `max_width` of `rustfmt.toml`, which rustfmt does not apply to comments.
 const MAX_COMMENT_WIDTH: usize = 120;
@@ -138,29 +140,36 @@ fn check_toolchain(problems: &mut Vec<String>) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Checks that each top-level broker module uses only the modules declared after it in `lib.rs`.
+/// Checks that each broker module uses only the modules declared after it, in `lib.rs` or in its group's `mod.rs`.
 fn check_module_layers(problems: &mut Vec<String>) -> Result<(), Failed> {
     let src = root().join("crates/broker/src");
-    let lib = read(&src.join("lib.rs"))?;
-    let order: Vec<&str> = lib.lines().filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(';')).collect();
+    let mut order = Vec::new();
+    for module in declared_modules(&src.join("lib.rs"))? {
+        if MODULE_GROUPS.contains(&module.as_str()) {
+            let members = declared_modules(&src.join(&module).join("mod.rs"))?;
+            order.extend(members.iter().map(|member| format!("{module}::{member}")));
+        } else {
+            order.push(module);
+        }
+    }
     for file in files_with_extension(&src, "rs")? {
         let relative = file.strip_prefix(&src).unwrap_or(&file).with_extension("");
-        let module = relative.iter().next().unwrap_or_default().to_string_lossy().into_owned();
-        let above = order.iter().take_while(|other| **other != module);
-        let text = read(&file)?;
-        let production_code = text.split("\n#[cfg(test)]").next().unwrap_or_default();
+        let layer = order.iter().position(|module| relative.starts_with(module.replace("::", "/")));
         // A module's tests may use any other module, because they may start a complete broker.
-        let is_test = relative.ends_with("tests");
-        for other in above.filter(|other| order.contains(&module.as_str()) && !is_test && uses(production_code, other))
-        {
-            problems.push(format!(
-                "broker/src/{}: module {module} must not use {other}, which is a higher layer (declared earlier in \
-                 lib.rs)",
-                relative.display()
-            ));
+        let Some(layer) = layer.filter(|_| !relative.ends_with("tests")) else { continue };
+        let text = read(&file)?;
+        let production_code = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        for other in order[..layer].iter().filter(|other| uses(production_code, other)) {
+            problems.push(format!("broker/src/{} must not use {other}, which is a higher layer", relative.display()));
         }
     }
     Ok(())
+}
+
+fn declared_modules(file: &Path) -> Result<Vec<String>, Failed> {
+    let text = read(file)?;
+    let lines = text.lines().map(|line| line.trim_start_matches("pub(crate) "));
+    Ok(lines.filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(';')).map(str::to_owned).collect())
 }
 
 fn uses(text: &str, module: &str) -> bool {

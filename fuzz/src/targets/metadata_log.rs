@@ -16,9 +16,9 @@ use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_env::task::{Job, Tasks};
 use chronik_metadata::record::{FeatureLevel, ProducerIds, QuorumMember};
 use chronik_metadata::{Image, Record, snapshot};
+use chronik_metadata_log::log::raft::{OutgoingMessage, Peers};
+use chronik_metadata_log::{LocalLog, LocalOptions, MetadataLog, OpenError, OpenedLog, Proposal, log::local};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
-use chronik_quorum::log::raft::{OutgoingMessage, Peers};
-use chronik_quorum::{LocalLog, LocalOptions, MetadataLog, OpenError, OpenedLog, Proposal, log::local};
 use chronik_storage::LastShutdown;
 use tokio::runtime::{Builder, Runtime};
 

@@ -3,9 +3,9 @@
 
 use bytes::{Bytes, BytesMut};
 use chronik_broker::{Report, ReportQuery};
+use chronik_metadata_log::membership::{self, DiscoveryInfo, QuorumView};
 use chronik_protocol::peer::{self, Chunk, PeerRequest, PeerRequestType};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
-use chronik_quorum::membership::{self, DiscoveryInfo, QuorumView};
 
 use super::split_control;
 use crate::budget;

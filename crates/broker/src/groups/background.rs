@@ -13,9 +13,9 @@ use tracing::info;
 
 use super::consumer::InputSnapshot;
 use super::{AnyGroup, Groups, LoadedGroup, LoadedGroupState};
-use crate::budget::Owner;
-use crate::stop::Stop;
-use crate::time_slice::TimeSlice;
+use crate::context::stop::Stop;
+use crate::limits::budget::Owner;
+use crate::limits::time_slice::TimeSlice;
 
 /// The time in milliseconds after which a group retries a computation that failed or exceeded its owner's budget.
 const ASSIGNMENT_RETRY_BACKOFF_MS: i64 = 10_000;

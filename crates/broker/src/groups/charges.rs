@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use crate::budget::{Budget, Charge, OverBudget, Owner};
+use crate::limits::budget::{Budget, Charge, OverBudget, Owner};
 
 /// The name of the part that belongs to no member.
 const SHARED_PART: &str = "";

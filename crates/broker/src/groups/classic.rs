@@ -12,7 +12,7 @@ use chronik_protocol::types::Offset;
 use tokio::sync::oneshot;
 
 use super::{AnyGroup, Groups, LoadGroupError, LoadedGroupState};
-use crate::budget::Owner;
+use crate::limits::budget::Owner;
 
 /// Maximum number of protocols (assignors) of one member. Each JoinGroup request compares those of all members.
 const MAX_PROTOCOLS: usize = 100;

@@ -14,7 +14,7 @@ use tracing::info;
 
 use super::classic::wait_until_durable;
 use super::{AnyGroup, DescribeGroupError, Groups, LoadGroupError, LoadedGroupState};
-use crate::budget::Owner;
+use crate::limits::budget::Owner;
 
 /// A snapshot of the inputs to a consumer group operation: the time, the group's settings, the topics and the caller's
 /// ACLs.

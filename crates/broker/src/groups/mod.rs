@@ -28,16 +28,16 @@ use chronik_metadata::Image;
 use chronik_metadata::image::{Group, group_bytes};
 use chronik_metadata::record::GroupRecord;
 use chronik_metadata::request::{CoordinatorWrite, Request, Response, WriteLimits};
+use chronik_metadata_log::{ControllerHandle, SubmitError};
 use chronik_protocol::MAX_STRING_BYTES;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::Offset;
-use chronik_quorum::{ControllerHandle, SubmitError};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot, watch};
 
 use self::charges::GroupCharges;
-use crate::budget::{Budget, OverBudget, Owner};
-use crate::settings::LiveSettings;
+use crate::context::settings::LiveSettings;
+use crate::limits::budget::{Budget, OverBudget, Owner};
 
 pub(crate) use classic::{DescribeGroupError, GroupDescription};
 pub(crate) use offsets::Committer;

@@ -12,19 +12,19 @@ use chronik_metadata::request::{
     CommitOffsets, DeleteOffsets, RemoveGroups, Request, Response, StageOffsets, TransactionOperation,
     TransactionResult, TransactionVersion, Transactions,
 };
+use chronik_metadata_log::{ControllerOptions, SubmitError};
 use chronik_protocol::MAX_STRING_BYTES;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
-use chronik_quorum::{ControllerOptions, SubmitError};
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
 use super::offset_expiry::{self, OffsetUsage};
 use super::store::coordinator_error;
 use super::{AnyGroup, Groups, LoadGroupError};
-use crate::budget::Owner;
-use crate::log_limit::log_limited;
-use crate::time_slice::TimeSlice;
+use crate::context::log_limit::log_limited;
+use crate::limits::budget::Owner;
+use crate::limits::time_slice::TimeSlice;
 
 /// The partitions that a commit rejected because they were not assigned to the member in the request's epoch, each with
 /// its error code.

@@ -9,13 +9,13 @@ use chronik_metadata::Image;
 use chronik_metadata::error::{GroupError, LimitError};
 use chronik_metadata::record::GroupRecord;
 use chronik_metadata::request::{Request, Response, StoreConsumerGroup, StoreGroup};
+use chronik_metadata_log::SubmitError;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::Offset;
-use chronik_quorum::SubmitError;
 use tokio::sync::oneshot;
 
 use super::{AnyGroup, Groups, LoadedGroup, LoadedGroupState, MAX_WRITE_BYTES};
-use crate::log_limit::log_limited;
+use crate::context::log_limit::log_limited;
 
 /// Maximum number of retries of a write that the controller rejects because it is overloaded.
 const MAX_BUSY_RETRIES: u32 = 40;

@@ -19,11 +19,11 @@ use chronik_security::sasl::{Accounts, Mechanism, SaslError, VerifiedCredential,
 use chronik_tls::ClientChain;
 use parking_lot::Mutex;
 
-use crate::authorization::Access;
+use crate::access::authorization::Access;
+use crate::cluster::peers::RelayedClient;
+use crate::context::origin::Origin;
+use crate::limits::quotas::{QuotaClient, QuotaType};
 use crate::network::{self, ListenerAccounts, Network};
-use crate::origin::Origin;
-use crate::peers::RelayedClient;
-use crate::quotas::{QuotaClient, QuotaType};
 
 /// One HTTP connection. Every request has it as an extension.
 #[derive(Clone)]

@@ -8,16 +8,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_config::{BrokerConfig, Roles};
 use chronik_env::Env;
+use chronik_metadata_log::ControllerHandle;
 use chronik_protocol::peer::PeerRequestType;
 use chronik_protocol::types::BrokerId;
-use chronik_quorum::ControllerHandle;
 use parking_lot::Mutex;
 
 use super::activity::{Activity, Report, ReportQuery};
 use super::caller::HttpConnection;
+use crate::cluster::peers::Connection;
 use crate::metrics::Limit;
 use crate::network::Network;
-use crate::peers::Connection;
 
 /// The HTTP API's access to one node's metadata and to the activity reports of all nodes. It applies no ACLs, so the
 /// API must check each result against the permissions of its [`Caller`](super::Caller).

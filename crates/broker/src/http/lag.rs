@@ -8,8 +8,8 @@ use chronik_metadata::Topic;
 use chronik_protocol::types::{Offset, PartitionId};
 
 use super::MonitoredBroker;
+use crate::context::state::Session;
 use crate::partitions::Partition;
-use crate::state::Session;
 
 /// The number of append times in each of the cache's two generations. It fills a hash table of 280 KB.
 const MAX_CACHED_TIMES: usize = 14_336;

@@ -29,7 +29,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
 use chronik_env::{Env, net, task};
-use chronik_quorum::ControllerHandle;
+use chronik_metadata_log::ControllerHandle;
 use chronik_security::acl::{CLUSTER_NAME, Operation, ResourceType};
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
@@ -46,18 +46,18 @@ pub use self::gateway::Gateway;
 use self::lag::AppendTimes;
 use self::unsent::UnsentResponses;
 pub use self::unsent::{ResponseCharge, ResponseMeter};
-use crate::audit::Audit;
-use crate::backpressure::{RequestMemory, ResponseMemory};
-use crate::certificates::TlsListeners;
-use crate::directory::DataDir;
+use crate::access::audit::Audit;
+use crate::cluster::certificates::TlsListeners;
+use crate::cluster::reconciler::Reconciler;
+use crate::context::settings::LiveSettings;
+use crate::context::state::SharedState;
 use crate::groups::Groups;
-use crate::handlers::data::FetchSessions;
+use crate::kafka::handlers::data::FetchSessions;
+use crate::limits::backpressure::{RequestMemory, ResponseMemory};
+use crate::log_dir::DataDir;
 use crate::metrics::Metrics;
 use crate::network::{Connections, Network};
 use crate::partitions::Partitions;
-use crate::reconciler::Reconciler;
-use crate::settings::LiveSettings;
-use crate::state::SharedState;
 
 /// The time limit for collecting the metrics that depend on the disk, after which `/metrics` responds without them. It
 /// is half of Prometheus's default scrape timeout.

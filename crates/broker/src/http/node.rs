@@ -8,7 +8,7 @@ use chronik_tls::CertificateValidity;
 use super::MonitoredBroker;
 use super::exposition::{Exposition, MetricType};
 use super::scrape::Scrape;
-use crate::state::Session;
+use crate::context::state::Session;
 
 pub(super) fn write(text: &mut Exposition, scrape: &Scrape<'_>) {
     let Scrape { broker, image, .. } = scrape;

@@ -8,7 +8,7 @@ use chronik_protocol::min_isr::MinIsr;
 use super::exposition::{Exposition, MetricType};
 use super::scrape::Scrape;
 use super::snapshot::{OffsetRow, PartitionRow, Snapshot, TopicRow};
-use crate::counter::Counter;
+use crate::metrics::counter::Counter;
 use crate::metrics::{RequestCounts, TopicTraffic};
 
 pub(super) fn is_under_replicated(partition: &Partition) -> bool {

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 
 use chronik_metadata::Image;
 use chronik_metadata::record::QuorumMember;
+use chronik_metadata_log::{Lane, LeaderInfo, MetadataLog, QuorumMetrics};
 use chronik_protocol::types::{BrokerId, Offset};
-use chronik_quorum::{Lane, LeaderInfo, MetadataLog, QuorumMetrics};
 
 use super::exposition::{Exposition, MetricType};
 use super::scrape::Scrape;

@@ -13,7 +13,7 @@ use chronik_protocol::types::BrokerId;
 use super::exposition::{Exposition, Format};
 use super::snapshot::Snapshot;
 use super::{MonitoredBroker, cluster, lag, node, partitions, quorum, requests};
-use crate::state::Session;
+use crate::context::state::Session;
 
 /// The metadata and the roles of this node, which are read once so that all metrics of a scrape agree on them.
 pub(super) struct Scrape<'a> {

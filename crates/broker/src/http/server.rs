@@ -20,10 +20,10 @@ use tracing::debug;
 
 use super::caller::HttpConnection;
 use super::unsent::{ResponseMeter, UnsentResponses};
-use crate::log_limit::log_limited;
+use crate::context::log_limit::log_limited;
+use crate::context::origin::Origin;
 use crate::metrics::Limit;
 use crate::network::{self, Network};
-use crate::origin::Origin;
 
 /// The maximum size of an HTTP request line and headers.
 const MAX_HEAD_BYTES: usize = 64 * 1024;

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use crate::counter::Counter;
+use crate::metrics::counter::Counter;
 
 /// The limit on unsent bytes, unless an eighth of the node's memory is less.
 const MAX_UNSENT_BYTES: u64 = 64 << 20;

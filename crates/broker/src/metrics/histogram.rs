@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::counter::Counter;
+use crate::metrics::counter::Counter;
 
 /// The upper bound of the first bucket in nanoseconds. Each further bound is twice the previous one, up to 26 seconds.
 const FIRST_BOUND_NS: u64 = 50_000;

@@ -1,6 +1,6 @@
 //! Counts how often the limits take effect that no error code or HTTP status reveals.
 
-use crate::counter::Counter;
+use crate::metrics::counter::Counter;
 
 /// A limit in `docs/reference/limits.md`.
 #[derive(Clone, Copy, Debug)]

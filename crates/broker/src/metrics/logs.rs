@@ -9,7 +9,7 @@ use chronik_protocol::types::TopicId;
 use parking_lot::{Mutex, RwLock};
 
 use super::{Histogram, RateSampler};
-use crate::counter::Counter;
+use crate::metrics::counter::Counter;
 
 /// The number of partitions in the responses of one API. As in Kafka, each partition counts as a request.
 #[derive(Default)]

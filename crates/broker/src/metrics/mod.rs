@@ -1,5 +1,6 @@
 //! Request and traffic counters of one broker. There is no global state, because several brokers can share a process.
 
+pub(crate) mod counter;
 mod histogram;
 mod limits;
 mod logs;
@@ -20,7 +21,7 @@ pub(crate) use self::rate::RateSampler;
 use self::rate::RecentRate;
 use self::recent::RecentLatencies;
 pub(crate) use self::recent::WINDOW;
-use crate::counter::Counter;
+use crate::metrics::counter::Counter;
 
 /// Request count and latency statistics for one API.
 #[derive(Default)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::counter::Counter;
+use crate::metrics::counter::Counter;
 
 /// The minimum age of the sample from which a rate is computed. It matches Kafka's `metrics.sample.window.ms`.
 const WINDOW_MS: u64 = 30_000;

@@ -11,14 +11,14 @@ use std::time::Duration;
 use chronik_env::net::BoxFuture;
 use chronik_env::task::Tasks;
 use chronik_metadata::arrival::Arrival;
+use chronik_metadata_log::ControllerHandle;
 use chronik_protocol::types::BrokerId;
-use chronik_quorum::ControllerHandle;
 use tokio::sync::watch;
 use tokio::task::coop::has_budget_remaining;
 use tokio::time::sleep;
 
-use crate::origin::Origin;
-use crate::stop::Stop;
+use crate::context::origin::Origin;
+use crate::context::stop::Stop;
 
 /// The publisher of this node's roles.
 pub(crate) struct Arrivals {

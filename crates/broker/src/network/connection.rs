@@ -35,15 +35,15 @@ use super::output::ResponseWriter;
 use super::pipeline::{PendingResponse, Pipeline, scheduling_of};
 use super::placement::Thread;
 use super::relay::accept_relay;
-use crate::api::{self, Reply};
-use crate::authorization::is_node;
-use crate::handlers::definition::{Scheduling, is_served_by_controllers, policy};
-use crate::log_limit::log_limited;
-use crate::offload::offload;
-use crate::origin::Origin;
-use crate::peers::{NODE_CLIENT_ID, OpenConnection};
-use crate::state::{Session, SharedState};
-use crate::time_slice::{TimeSlice, defer_wake};
+use crate::access::authorization::is_node;
+use crate::cluster::peers::{NODE_CLIENT_ID, OpenConnection};
+use crate::context::log_limit::log_limited;
+use crate::context::origin::Origin;
+use crate::context::state::{Session, SharedState};
+use crate::kafka::dispatch::{self, Reply};
+use crate::kafka::handlers::definition::{Scheduling, is_served_by_controllers, policy};
+use crate::limits::offload::offload;
+use crate::limits::time_slice::{TimeSlice, defer_wake};
 
 mod memory;
 
@@ -345,7 +345,7 @@ fn start_request(
             }
         }
         Ok(Frame::NewerApiVersions { correlation_id }) => {
-            (PendingResponse::Ready(api::unsupported_api_versions(correlation_id).into()), Scheduling::Sequential)
+            (PendingResponse::Ready(dispatch::unsupported_api_versions(correlation_id).into()), Scheduling::Sequential)
         }
         // The close is queued like a response, so responses to earlier requests are still sent.
         Err(e) => (PendingResponse::Ready(Reply::Close(e.to_string()).into()), Scheduling::Sequential),
@@ -671,7 +671,9 @@ impl Connection {
                 network.peers.serve(request, connection).await
             })
         };
-        PendingResponse::Running(Box::pin(async move { api::respond_to_peer(correlation_id, response.await).into() }))
+        PendingResponse::Running(Box::pin(
+            async move { dispatch::respond_to_peer(correlation_id, response.await).into() },
+        ))
     }
 
     /// Completes when the connection is idle or stalled for too long. As in Kafka, time spent waiting for a response

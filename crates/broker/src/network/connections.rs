@@ -14,8 +14,8 @@ use tokio::time::{Duration, sleep};
 
 use super::authentication::{AuthRateLimiter, HandshakeSlot, HandshakeSlots};
 use super::placement::Thread;
-use crate::backpressure::connection_budget;
-use crate::counter::Counter;
+use crate::limits::backpressure::connection_budget;
+use crate::metrics::counter::Counter;
 
 /// The number of connection slots reserved for inter-node listeners and loopback clients, so that nodes and
 /// administrators can connect during a connection flood.

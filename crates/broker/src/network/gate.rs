@@ -2,11 +2,11 @@
 
 use std::sync::{Arc, OnceLock};
 
+use chronik_metadata_log::ReadMark;
 use chronik_protocol::types::Offset;
-use chronik_quorum::ReadMark;
 use tokio::sync::Notify;
 
-use crate::api::Api;
+use crate::kafka::dispatch::Api;
 
 #[derive(Default)]
 pub(crate) struct StartupGate {

@@ -21,18 +21,18 @@ use super::connection::Connection;
 use super::connections::{ConnectionAttempt, ConnectionGuard, Connections};
 use super::gate::StartupGate;
 use super::placement::{NodeDetector, PEEK_TIMEOUT, Thread, starts_like_node};
-use crate::audit::{Actor, Audit};
-use crate::backpressure::{RequestMemory, ResponseMemory};
-use crate::certificates::TlsListeners;
+use crate::access::audit::{Actor, Audit};
+use crate::cluster::certificates::TlsListeners;
+use crate::cluster::peers::Peers;
+use crate::context::log_limit::log_limited;
+use crate::context::origin::Origin;
+use crate::context::settings::LiveSettings;
+use crate::context::state::{Session, SharedState};
+use crate::context::stop::Stop;
 use crate::error::StartError;
-use crate::log_limit::log_limited;
+use crate::limits::backpressure::{RequestMemory, ResponseMemory};
+use crate::limits::quotas::ClientQuotas;
 use crate::metrics::Metrics;
-use crate::origin::Origin;
-use crate::peers::Peers;
-use crate::quotas::ClientQuotas;
-use crate::settings::LiveSettings;
-use crate::state::{Session, SharedState};
-use crate::stop::Stop;
 
 /// The delay before accepting again after an error such as "too many open files".
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);

@@ -11,8 +11,8 @@ use chronik_env::block::BlockPool;
 use chronik_env::fs::{FileSlice, read_exact_at};
 use chronik_env::net::Stream;
 
-use crate::api::Outgoing;
-use crate::backpressure::ResponseMemory;
+use crate::kafka::dispatch::Outgoing;
+use crate::limits::backpressure::ResponseMemory;
 
 /// The number of unsent response bytes at which a connection stops starting new requests.
 pub(super) const MAX_UNSENT_BYTES: usize = 1024 * 1024;

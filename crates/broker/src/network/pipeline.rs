@@ -10,9 +10,9 @@ use bytes::Bytes;
 use chronik_env::net::BoxFuture;
 use chronik_protocol::{frame, peer};
 
-use crate::api::{HandledRequest, Reply};
-use crate::handlers::definition::{Scheduling, policy};
-use crate::offload;
+use crate::kafka::dispatch::{HandledRequest, Reply};
+use crate::kafka::handlers::definition::{Scheduling, policy};
+use crate::limits::offload;
 
 /// The total size of in-flight requests at which a connection stops starting new ones.
 const MAX_PENDING_BYTES: usize = 16 * 1024 * 1024;

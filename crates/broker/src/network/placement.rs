@@ -12,7 +12,7 @@ use chronik_tls::NODE_ALPN;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-use crate::peers::NODE_CLIENT_ID;
+use crate::cluster::peers::NODE_CLIENT_ID;
 
 /// Maximum time to wait for a connection's first bytes. A node sends them as soon as it has connected.
 pub(super) const PEEK_TIMEOUT: Duration = Duration::from_millis(250);

@@ -16,8 +16,8 @@ use super::Network;
 use super::connection::Connection;
 use super::connections::ConnectionAttempt;
 use super::placement::Thread;
-use crate::origin::Origin;
-use crate::peers::RelayedClient;
+use crate::cluster::peers::RelayedClient;
+use crate::context::origin::Origin;
 
 /// The capacity in bytes of each direction of an in-memory connection.
 const PIPE_BYTES: usize = 64 << 10;

@@ -9,7 +9,7 @@ use chronik_protocol::types::{PartitionId, PartitionKey};
 use tracing::{error, warn};
 
 use super::{ListedOffsets, Partition, Partitions};
-use crate::topics::META;
+use crate::context::topics::META;
 
 /// The number of concurrent fsyncs in a checkpoint of the journal. It leaves an fsync thread free for large batches.
 const CHECKPOINT_SYNCS: usize = 3;

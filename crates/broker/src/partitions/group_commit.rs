@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::Partition;
-use crate::directory::DataDir;
+use crate::log_dir::DataDir;
 use crate::metrics::LogMetrics;
 
 /// The duration from which a commit is followed by a [`Pause`].

@@ -22,7 +22,7 @@ use tracing::debug;
 
 use super::partition::WrittenMarkers;
 use super::{Partition, Partitions, ProduceError};
-use crate::stop::Stop;
+use crate::context::stop::Stop;
 
 /// The backoff after a failed write or report. It doubles with each consecutive failure, up to `MAX_RETRY_BACKOFF`.
 const INITIAL_RETRY_BACKOFF: Duration = Duration::from_millis(2);

@@ -28,6 +28,7 @@ mod scrub;
 #[cfg(test)]
 mod tests;
 mod throttle;
+pub(crate) mod transaction_client;
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -40,9 +41,9 @@ use chronik_env::block::BlockPool;
 use chronik_metadata::image::SystemPartition;
 use chronik_metadata::request::{RaiseLeaderEpochs, Request};
 use chronik_metadata::{Image, Topic};
+use chronik_metadata_log::ControllerHandle;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId, PartitionKey, TopicId, TopicName};
-use chronik_quorum::ControllerHandle;
 use chronik_storage::partition_metadata::encode_id;
 use chronik_storage::{DEFAULT_INDEX_BYTES, FileCache, OpenError};
 use parking_lot::{Mutex, RwLock};
@@ -56,13 +57,13 @@ use self::producer_budget::ProducerBudget;
 use self::readable::{MetaPartition, check_leader_epoch};
 use self::removal::Removals;
 use self::retention::LogStartChanges;
-use crate::backpressure::log_budget;
-use crate::directory::{Checkpoints, DataDir, LogDirs, Strays};
-use crate::log_limit::log_limited;
+use crate::context::log_limit::log_limited;
+use crate::context::settings::LiveSettings;
+use crate::context::topics::ResolvedTopic;
+use crate::limits::backpressure::log_budget;
+use crate::log_dir::{Checkpoints, DataDir, LogDirs, Strays};
 use crate::metrics::LogMetrics;
-use crate::settings::LiveSettings;
-use crate::topics::ResolvedTopic;
-use crate::transaction_client::TransactionClient;
+use crate::partitions::transaction_client::TransactionClient;
 
 pub(crate) use self::compaction::LogCleaner;
 pub(crate) use self::partition::{

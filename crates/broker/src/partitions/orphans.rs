@@ -15,7 +15,7 @@ use tracing::{info, warn};
 
 use super::Partitions;
 use super::opening::report_recovery;
-use crate::directory::Stray;
+use crate::log_dir::Stray;
 
 /// The number of orphans that a running broker handles at a time. No log can be opened meanwhile, and moving a topic to
 /// `stray/` takes several fsyncs.

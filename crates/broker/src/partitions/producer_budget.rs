@@ -13,8 +13,8 @@ use chronik_storage::producers::{Eviction, ProducerAccount};
 use parking_lot::Mutex;
 
 use super::Partitions;
-use crate::budget::{Budget, OverBudget, Owner};
-use crate::counter::Counter;
+use crate::limits::budget::{Budget, OverBudget, Owner};
+use crate::metrics::counter::Counter;
 
 /// The estimated memory in bytes of one producer in one partition.
 const STATE_BYTES: u64 = 256;

@@ -11,9 +11,9 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::{LogReader, ReadError};
 
+use crate::limits::time_slice::TimeSlice;
 use crate::metrics::TopicTraffic;
 use crate::partitions::{Offsets, Partition, batch_headers};
-use crate::time_slice::TimeSlice;
 
 /// The leader epoch that a client sends if it does not know the epoch.
 pub(crate) const NO_EPOCH: LeaderEpoch = LeaderEpoch::UNKNOWN;

@@ -10,9 +10,9 @@ use chronik_env::task::{Pool, blocking_on};
 use chronik_metadata::feature_level::Feature;
 use chronik_metadata::request::{ChangeLogStart, Request, Response};
 use chronik_metadata::{Image, Topic};
+use chronik_metadata_log::SubmitError;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{Offset, PartitionId, PartitionKey};
-use chronik_quorum::SubmitError;
 use parking_lot::Mutex;
 use tracing::{info, warn};
 

@@ -15,7 +15,7 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, PartitionKey, TopicId, TopicName};
 
 use super::Partitions;
-use crate::directory::{Checkpoints, DataDir};
+use crate::log_dir::{Checkpoints, DataDir};
 use crate::testing::TestBroker;
 
 fn create_topic(running: &TestBroker) {

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Partition;
-use crate::settings::LiveSettings;
+use crate::context::settings::LiveSettings;
 
 /// Maximum delay before a throttled replica is checked again, because the rate may have changed.
 const MAX_THROTTLE_DELAY: Duration = Duration::from_secs(1);

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use chronik_admin::replicas::stored_topics;
 use chronik_client::{
     Client, ClientError, ConfigEntry, EndpointType, EntityQuotas, NodeInfo, Quorum, QuorumMember, Reassignment,
     Resource, ResourceType, UserInfo, config_source_name,
@@ -10,7 +11,6 @@ use chronik_metadata::Record;
 use chronik_metadata::controller::META_TOPIC;
 use chronik_protocol::error::ErrorCode;
 use chronik_security::acl::AclBindingFilter;
-use chronik_views::replicas::stored_topics;
 use serde_json::{Value, json};
 
 use super::bundle::Bundle;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use chronik_admin::replicas::{broker_resource, partitions};
 use chronik_client::{
     Client, ClientError, Isolation, LogDir, MemberDescription, Metadata, NodeInfo, OffsetSpec, PartitionInfo,
     ReplicaLog, TopicInfo,
@@ -9,7 +10,6 @@ use chronik_client::{
 use chronik_protocol::api;
 use chronik_protocol::id::encode_id;
 use chronik_protocol::messages::ApiVersionsResponse;
-use chronik_views::replicas::{broker_resource, partitions};
 use serde_json::{Map, Value, json};
 
 use super::bundle::Bundle;

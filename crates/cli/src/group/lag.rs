@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
+use chronik_admin::groups::{PartitionProgress, group_progress};
+use chronik_admin::record_times::{NextRecord, Position, RecordTimes};
 use chronik_client::{ApiError, Client, ClientError, GroupDescription, TopicPartition};
 use chronik_env::clock::Clock;
 use chronik_env::real::{self, RealClock};
-use chronik_views::groups::{PartitionProgress, group_progress};
-use chronik_views::record_times::{NextRecord, Position, RecordTimes};
 use clap::Args;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};

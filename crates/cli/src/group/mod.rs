@@ -3,8 +3,8 @@
 mod lag;
 mod reset;
 
+use chronik_admin::groups::{PartitionProgress, group_progress};
 use chronik_client::{Client, ClientError, GroupDescription};
-use chronik_views::groups::{PartitionProgress, group_progress};
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
 

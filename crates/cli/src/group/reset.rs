@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use chronik_admin::groups::{ResetTarget, active_state, compute_reset_offsets};
 use chronik_client::Client;
-use chronik_views::groups::{ResetTarget, active_state, compute_reset_offsets};
 use clap::Args as ClapArgs;
 use serde_json::{Value, json};
 

@@ -4,16 +4,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use chronik_admin::assignment::{Assignment, controller_metadata};
+use chronik_admin::fenced::{CHECK_FENCED_NODE, running_but_fenced};
+use chronik_admin::join;
+use chronik_admin::replicas::{DRAIN_CONFIG, broker_resource, is_drained, partitions};
 use chronik_client::{
     Client, ClientError, ConfigChange, ElectionType, Metadata, NodeInfo, PartitionInfo, Reassignment, TopicPartition,
 };
 use chronik_metadata::balance::drain;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::BrokerId;
-use chronik_views::assignment::{Assignment, controller_metadata};
-use chronik_views::fenced::{CHECK_FENCED_NODE, running_but_fenced};
-use chronik_views::join;
-use chronik_views::replicas::{DRAIN_CONFIG, broker_resource, is_drained, partitions};
 use clap::Args;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};

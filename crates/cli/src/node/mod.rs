@@ -3,9 +3,9 @@
 mod drain;
 mod safe_to_stop;
 
+use chronik_admin::replicas::{partitions, reports_drained};
 use chronik_client::{Client, ClientError, Quorum};
 use chronik_protocol::error::ErrorCode;
-use chronik_views::replicas::{partitions, reports_drained};
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use chronik_admin::NODE_QUERY_TIMEOUT;
+use chronik_admin::replicas::{log_sizes, stored_topics};
 use chronik_client::{Client, QuorumMember};
 use chronik_metadata::availability::{MAJORITY_LOST, MAX_SILENCE_MS, StopEffect, keeps_majority};
 use chronik_protocol::types::BrokerId;
-use chronik_views::NODE_QUERY_TIMEOUT;
-use chronik_views::replicas::{log_sizes, stored_topics};
 use clap::Args;
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chronik_admin::replicas::partitions;
 use chronik_client::{ApiError, Client, ClientError, ElectionType, PartitionInfo, TopicPartition};
 use chronik_protocol::error::ErrorCode;
-use chronik_views::replicas::partitions;
 use clap::Args;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use chronik_admin::assignment::{bytes_to_copy, controller_metadata};
 use chronik_client::{Client, Reassignment, TopicPartition};
 use chronik_protocol::error::ErrorCode;
-use chronik_views::assignment::{bytes_to_copy, controller_metadata};
 use clap::Args;
 use serde_json::{Value, json};
 

@@ -7,10 +7,10 @@ pub mod throttle;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chronik_admin::assignment::controller_metadata;
+use chronik_admin::replicas::partitions;
 use chronik_client::{ApiError, Client, ClientError, ReassignmentTarget, TopicPartition};
 use chronik_protocol::error::ErrorCode;
-use chronik_views::assignment::controller_metadata;
-use chronik_views::replicas::partitions;
 use clap::Args;
 use serde_json::{Value, json};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use chronik_admin::assignment::bytes_to_copy;
 use chronik_client::{Client, ClientError, Reassignment, TopicPartition};
-use chronik_views::assignment::bytes_to_copy;
 use indicatif::{HumanBytes, HumanDuration, ProgressBar, ProgressFinish, ProgressStyle};
 use tokio::time::{Instant, sleep};
 

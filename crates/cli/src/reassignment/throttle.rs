@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_admin::assignment::controller_metadata;
+use chronik_admin::join;
+use chronik_admin::replicas::{broker_resource, partitions, stored_topics};
 use chronik_client::{Client, ClientError, ConfigChange, ReassignmentTarget, Resource, ResourceType};
 use chronik_protocol::StrBytes;
 use chronik_protocol::messages::DescribeConfigsRequest;
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use chronik_views::assignment::controller_metadata;
-use chronik_views::join;
-use chronik_views::replicas::{broker_resource, partitions, stored_topics};
 use clap::Args;
 
 use super::without;

@@ -7,12 +7,12 @@ mod sizes;
 
 use std::collections::BTreeMap;
 
+use chronik_admin::NODE_QUERY_TIMEOUT;
 use chronik_client::{
     ApiError, Client, ClientError, ConfigChange, Metadata, NewTopic, Reassignment, Resource, ResourceType, TopicInfo,
 };
 use chronik_protocol::error::ErrorCode;
 use chronik_storage::partition_metadata::encode_id;
-use chronik_views::NODE_QUERY_TIMEOUT;
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;

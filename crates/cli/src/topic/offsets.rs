@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use chronik_admin::groups::query_offsets;
 use chronik_client::{ApiError, Client, OffsetSpec};
 use chronik_protocol::error::ErrorCode;
-use chronik_views::groups::query_offsets;
 use clap::Args as ClapArgs;
 use serde_json::json;
 

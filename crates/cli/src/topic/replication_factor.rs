@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_admin::assignment::Assignment;
+use chronik_admin::join;
 use chronik_client::{ApiError, Client, ClientError, TopicResult};
 use chronik_metadata::balance::{Obstacle, resize};
 use chronik_protocol::error::ErrorCode;
-use chronik_views::assignment::Assignment;
-use chronik_views::join;
 
 use crate::reassignment::start;
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use chronik_admin::NODE_QUERY_TIMEOUT;
+use chronik_admin::replicas::partitions;
 use chronik_client::{BrokerInfo, Client, LogDir, Metadata, PartitionInfo, TopicInfo};
 use chronik_protocol::error::ErrorCode;
-use chronik_views::NODE_QUERY_TIMEOUT;
-use chronik_views::replicas::partitions;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::{Image, Record, entry};
+use chronik_metadata_log::MetadataLog;
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::records::{self, Limits};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
-use chronik_quorum::MetadataLog;
 
 /// The maximum size in bytes of one read from the metadata log, and of one decompressed batch.
 const MAX_READ_BYTES: usize = 16 << 20;

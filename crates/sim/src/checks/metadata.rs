@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_metadata::Image;
+use chronik_metadata_log::MetadataLog;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
-use chronik_quorum::MetadataLog;
 
 use super::committed::{CommittedLog, Entry, read_entries};
 

@@ -6,7 +6,7 @@
 //!
 //! | ID | invariant | checked by |
 //! |---|---|---|
-//! | M1 | Each epoch has at most one controller | [`metadata`]; votes: the `chronik-consensus` simulation |
+//! | M1 | Each epoch has at most one controller | [`metadata`]; votes: the `chronik-raft` simulation |
 //! | M2 | Each metadata log offset belongs to one epoch | [`metadata`] |
 //! | M3 | A leader has all committed entries, and commits only through an entry of its own epoch | [`committed`] |
 //! | M4 | Published or acknowledged metadata is never lost | [`metadata`] |

@@ -11,8 +11,8 @@ use chronik_metadata::request::{
     RegisterBroker,
 };
 use chronik_metadata::{Image, Request};
+use chronik_metadata_log::ControllerHandle;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
-use chronik_quorum::ControllerHandle;
 use tokio::time::{sleep, timeout};
 
 use super::{REQUEST_TIMEOUT, RunContext};

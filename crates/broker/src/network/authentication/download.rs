@@ -20,7 +20,7 @@ use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use hyper_util::rt::TokioIo;
 use iri_string::types::{UriAbsoluteStr, UriReferenceStr};
 
-use crate::peers::connect_to_host;
+use crate::cluster::peers::connect_to_host;
 
 /// The maximum size of a document.
 pub(super) const MAX_BYTES: usize = 1 << 20;

@@ -15,9 +15,9 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::download::{Downloader, MAX_BYTES};
+use crate::context::stop::Stop;
 use crate::error::StartError;
 use crate::metrics::Metrics;
-use crate::stop::Stop;
 
 /// The minimum interval between JWKS loads, no matter how many tokens reference unknown keys.
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(2);

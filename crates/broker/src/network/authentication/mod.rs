@@ -1,5 +1,5 @@
 //! Authentication: establishes the principal of a connection with TLS or SASL, and keeps the credentials current.
-//! `crate::authorization` decides what the principal may do.
+//! `crate::access::authorization` decides what the principal may do.
 
 mod accounts;
 mod download;

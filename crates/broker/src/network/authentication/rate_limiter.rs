@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use tokio::sync::Mutex as FifoLock;
 use tokio::time::{Duration, Instant, sleep_until, timeout};
 
-use crate::counter::Counter;
-use crate::origin::host_key;
+use crate::context::origin::host_key;
+use crate::metrics::counter::Counter;
 
 /// The penalty for one failure. Penalties accumulate per IP address and drain in real time (a leaky bucket).
 const PENALTY: Duration = Duration::from_millis(10);

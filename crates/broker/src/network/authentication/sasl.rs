@@ -25,10 +25,10 @@ use tokio::time::sleep;
 use tracing::info;
 
 use super::ListenerAccounts;
-use crate::api::{self, HandledRequest, Outgoing, Reply};
+use crate::context::origin::Origin;
+use crate::context::wire::text;
+use crate::kafka::dispatch::{self, HandledRequest, Outgoing, Reply};
 use crate::network::Network;
-use crate::origin::Origin;
-use crate::wire::text;
 
 /// The maximum number of frames accepted before authentication completes. A legitimate client needs at most five.
 const MAX_FRAMES: u8 = 8;
@@ -161,7 +161,7 @@ impl SaslAuthenticator {
                 return Ok(reject_during_exchange(&header).into());
             }
             Frame::NewerApiVersions { correlation_id } => {
-                return Ok(api::unsupported_api_versions(correlation_id).into());
+                return Ok(dispatch::unsupported_api_versions(correlation_id).into());
             }
             Frame::Request(request) => *request,
         };
@@ -189,12 +189,12 @@ impl SaslAuthenticator {
             let requested = format!("{:.50}", &*request.mechanism);
             let reason =
                 format!("the client requested SASL mechanism {requested:?}, which is not enabled on this listener");
-            return api::respond(header, &response).and_close(reason);
+            return dispatch::respond(header, &response).and_close(reason);
         };
         let mut state = self.state.lock();
         state.uses_raw_tokens = header.api_version == 0;
         match state.session.begin(mechanism, self.now_ms()) {
-            Ok(()) => api::respond(header, &response),
+            Ok(()) => dispatch::respond(header, &response),
             Err(error) => Reply::Close(error.to_string()),
         }
     }
@@ -216,7 +216,7 @@ impl SaslAuthenticator {
             (Ok(reply), None) => Reply::Response(Outgoing::new(frame::headerless(&reply.token), Default::default())),
             (Ok(reply), Some(header)) => {
                 let lifetime_ms = reply.lifetime_ms.map_or(0, |ms| ms.min(MAX_LIFETIME_MS) as i64);
-                api::respond(
+                dispatch::respond(
                     header,
                     &response.with_auth_bytes(reply.token.into()).with_session_lifetime_ms(lifetime_ms),
                 )
@@ -225,7 +225,7 @@ impl SaslAuthenticator {
                 let response = response
                     .with_error_code(ErrorCode::SaslAuthenticationFailed.code())
                     .with_error_message(Some(text(failure.client_message())));
-                api::respond(header, &response).and_close(failure.to_string())
+                dispatch::respond(header, &response).and_close(failure.to_string())
             }
             (Err(error), _) => Reply::Close(error.to_string()),
         }
@@ -292,8 +292,8 @@ impl SaslAuthenticator {
 fn reject_during_exchange(header: &RequestHeader) -> Reply {
     let error = ErrorCode::IllegalSaslState.code();
     let reply = match header.api_key == ApiVersionsRequest::KEY {
-        true => api::respond(header, &ApiVersionsResponse::default().with_error_code(error)),
-        false => api::respond(header, &SaslHandshakeResponse::default().with_error_code(error)),
+        true => dispatch::respond(header, &ApiVersionsResponse::default().with_error_code(error)),
+        false => dispatch::respond(header, &SaslHandshakeResponse::default().with_error_code(error)),
     };
     reply.and_close(SessionError::IllegalState.to_string())
 }

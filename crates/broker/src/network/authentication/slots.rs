@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::origin::host_key;
+use crate::context::origin::host_key;
 
 /// The node's memory per slot. A hostile client can fill about an eighth of this with a TLS message and a SASL frame.
 const MEMORY_PER_SLOT_BYTES: u64 = 1 << 20;

@@ -12,8 +12,8 @@ use chronik_tls::{AcceptedClient, CertificateValidity, ClientChain, HandshakeErr
 use tokio::time::sleep;
 use tracing::{debug, error, info, warn};
 
+use crate::context::origin::Origin;
 use crate::network::Network;
-use crate::origin::Origin;
 
 /// The interval at which keystores and truststores are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);

@@ -9,8 +9,8 @@ use chronik_protocol::{frame, peer};
 use tokio::time::Instant;
 
 use super::{Connection, STALL_TIMEOUT, StopReason};
-use crate::authorization::is_node;
-use crate::backpressure::Turn;
+use crate::access::authorization::is_node;
+use crate::limits::backpressure::Turn;
 use crate::network::input::ReadLimit;
 
 /// The request bytes of each connection that do not count toward the limit. They are enough for a heartbeat or an

@@ -21,8 +21,8 @@ use tracing::{debug, error};
 use super::delayed_produces::AckResult;
 use super::role::Role;
 use super::{Partition, State, Transaction};
-use crate::budget::OverBudget;
-use crate::directory::Unwritable;
+use crate::limits::budget::OverBudget;
+use crate::log_dir::Unwritable;
 
 /// The reason why records were not appended or not acknowledged.
 #[derive(Clone, Debug, thiserror::Error)]

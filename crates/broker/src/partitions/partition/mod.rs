@@ -40,7 +40,7 @@ use self::repair::RepairState;
 use self::role::Role;
 use self::sync::SyncState;
 use self::transactions::{MarkerState, first_unstable};
-use crate::directory::{Checkpoints, DataDir};
+use crate::log_dir::{Checkpoints, DataDir};
 use crate::metrics::{LogMetrics, TopicTraffic};
 use crate::partitions::group_commit::GroupCommit;
 use crate::partitions::purgatory::Watches;

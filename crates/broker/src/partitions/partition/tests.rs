@@ -27,7 +27,7 @@ use tokio::sync::oneshot::error::TryRecvError;
 
 use super::append::Appended;
 use super::*;
-use crate::directory::Checkpoints;
+use crate::log_dir::Checkpoints;
 use crate::partitions::purgatory::Waiter;
 
 mod compacted_segments;

@@ -156,7 +156,8 @@ fn broker_rejects_bad_input_and_stays_healthy() {
 /// Makes the broker log the warnings that its rate limit suppresses, because the test expects one for each connection.
 fn log_suppressed_warnings(broker: &Broker) {
     const BROKER_LOGGER: i8 = 8;
-    let request = incremental_alter_configs(1, (BROKER_LOGGER, "1"), &[("chronik_broker.log_limit", 0, Some("DEBUG"))]);
+    let request =
+        incremental_alter_configs(1, (BROKER_LOGGER, "1"), &[("chronik_broker.context.log_limit", 0, Some("DEBUG"))]);
     let response = broker.connect().and_then(|mut conn| conn.call(INCREMENTAL_ALTER_CONFIGS, 1, &request));
     let errors = responses::incremental_alter_configs(1, &response.expect("request should get a response"));
     assert_eq!(errors, Ok(vec![0]));

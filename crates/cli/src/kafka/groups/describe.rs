@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use chronik_admin::groups::{PartitionProgress, group_progress};
 use chronik_client::{Client, GroupDescription, MemberDescription, TopicPartition};
-use chronik_views::groups::{PartitionProgress, group_progress};
 
 use super::Args;
 use crate::error::CliError;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use chronik_admin::groups::{ResetTarget, compute_reset_offsets};
 use chronik_client::{Client, ClientError};
 use chronik_protocol::error::ErrorCode;
-use chronik_views::groups::{ResetTarget, compute_reset_offsets};
 
 use super::{Args, expand_partitions, print_error};
 use crate::error::CliError;

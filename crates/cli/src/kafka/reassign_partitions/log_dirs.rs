@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chronik_admin::join;
 use chronik_client::{ApiError, Client, ClientError, TopicPartition};
 use chronik_protocol::StrBytes;
 use chronik_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use chronik_protocol::messages::{AlterReplicaLogDirsRequest, TopicName};
-use chronik_views::join;
 use tokio::time::{Instant, sleep};
 
 use super::plan::LogDirs;

@@ -9,13 +9,13 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use chronik_admin::assignment::{Assignment, controller_metadata};
+use chronik_admin::join;
+use chronik_admin::replicas::broker_resource;
 use chronik_client::{ApiError, Client, ClientError, ConfigChange, Metadata, Reassignment, TopicPartition};
 use chronik_metadata::balance::{Node, NodeState, PartitionReplicas, Plan, balance, drain};
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::BrokerId;
-use chronik_views::assignment::{Assignment, controller_metadata};
-use chronik_views::join;
-use chronik_views::replicas::broker_resource;
 use clap::Args as ClapArgs;
 
 use self::log_dirs::{Locations, start_moves};

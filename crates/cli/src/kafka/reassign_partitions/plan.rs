@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use chronik_admin::join;
 use chronik_client::TopicPartition;
-use chronik_views::join;
 use serde_json::{Value, json};
 
 use super::{error, partition_name};

@@ -8,13 +8,13 @@ use chronik_sim::LogSites;
 
 /// The code that the faults are meant to exercise, relative to the repository.
 const DIRECTORIES: [&str; 7] = [
-    "crates/broker/src/directory",
-    "crates/broker/src/lifecycle",
+    "crates/broker/src/log_dir",
+    "crates/broker/src/cluster/lifecycle",
     "crates/broker/src/partitions",
-    "crates/broker/src/peers",
-    "crates/broker/src/replication",
-    "crates/broker/src/start",
-    "crates/quorum/src",
+    "crates/broker/src/cluster/peers",
+    "crates/broker/src/cluster/replication",
+    "crates/broker/src/server/start",
+    "crates/metadata-log/src",
 ];
 /// The number of seeds below which a branch is listed as rarely reached.
 const RARE_SEEDS: u64 = 10;

@@ -1,0 +1,131 @@
+//! Delayed fetch: waits until enough new data is available.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+
+use chronik_metadata::Image;
+use chronik_protocol::types::LeaderEpoch;
+use tokio::sync::watch;
+use tokio::task::yield_now;
+use tokio::time::{Duration, Instant, timeout_at};
+
+use super::Context;
+use super::{FetchContext, FetchParams};
+use crate::kafka::handlers::data::fetch_session::{FetchKind, Target, Targets};
+use crate::partitions::{NO_EPOCH, Readable, Waiter};
+
+/// The number of partitions up to which a fetch never lingers.
+const MAX_IMMEDIATE_PARTITIONS: usize = 2_000;
+/// The time for which a fetch lingers for each further partition.
+const LINGER_PER_PARTITION: Duration = Duration::from_micros(12);
+const MAX_LINGER: Duration = Duration::from_millis(200);
+/// The approximate size in bytes of a partition without records in a response.
+const PARTITION_BYTES: usize = 32;
+
+/// A short wait for more records, although `min_bytes` are available (decision 0065).
+///
+/// Without a session, every response costs the broker and the client CPU time for each partition, however few records
+/// it has. A response for many partitions therefore waits until its records are as large as its list of partitions.
+#[derive(Clone, Copy)]
+pub(super) struct Linger {
+    pub(super) until: Instant,
+    pub(super) min_bytes: usize,
+}
+
+impl Linger {
+    pub(super) fn of(kind: &FetchKind) -> Option<Linger> {
+        let FetchKind::Repeated(targets, _) = kind else { return None };
+        let excess = targets.len().saturating_sub(MAX_IMMEDIATE_PARTITIONS);
+        let wait = LINGER_PER_PARTITION.saturating_mul(u32::try_from(excess).unwrap_or(u32::MAX));
+        Some(Linger { until: Instant::now() + wait.min(MAX_LINGER), min_bytes: targets.len() * PARTITION_BYTES })
+    }
+}
+
+/// Waits until the partitions have grown by `missing` bytes since the last read, another change has to be reported,
+/// `deadline` passes, or the fetch is interrupted. Returns whether anything changed.
+pub(super) async fn for_new_data(
+    cx: &Context<'_>,
+    targets: &mut Targets,
+    params: &FetchParams,
+    derived: &[u64],
+    missing: u64,
+    deadline: Instant,
+) -> bool {
+    // Subscribing before checking the metadata log ensures that no change is missed.
+    let mut metadata = (!derived.is_empty()).then(|| cx.broker.controller.subscribe());
+    let mut grown = growth(cx, targets, params, derived).await;
+    while grown < missing {
+        tokio::select! {
+            biased;
+            () = poll_fn(|_| if is_interrupted(cx, params) { Poll::Ready(()) } else { Poll::Pending }) => break,
+            changed = timeout_at(deadline, next_change(targets.waiter(), metadata.as_mut())) => if changed.is_err() { break },
+        }
+        grown = grown.saturating_add(growth(cx, targets, params, derived).await);
+        if grown < missing {
+            // With a steady stream of records this loop would never block, so it yields to other tasks.
+            yield_now().await;
+            if deadline <= Instant::now() {
+                break;
+            }
+        }
+    }
+    grown > 0
+}
+
+/// Returns whether a follower has sent another request behind this fetch, which it does if its partitions have changed.
+pub(super) fn is_interrupted(cx: &Context<'_>, params: &FetchParams) -> bool {
+    params.is_node && cx.origin.has_queued_request.load(Ordering::Relaxed)
+}
+
+async fn next_change(waiter: &Waiter, metadata: Option<&mut watch::Receiver<Arc<Image>>>) {
+    match metadata {
+        Some(metadata) => {
+            tokio::select! {
+                biased;
+                () = waiter.wait_for_change() => {}
+                // An error means that the broker is shutting down, which closes the connection anyway.
+                _ = metadata.changed() => {}
+            }
+        }
+        None => waiter.wait_for_change().await,
+    }
+}
+
+/// Returns the number of bytes by which the changed partitions have grown, or `u64::MAX` if a partition has to be
+/// reread immediately, for example to report an error.
+async fn growth(cx: &Context<'_>, targets: &mut Targets, params: &FetchParams, derived: &[u64]) -> u64 {
+    let changed = targets.collect_changes();
+    cx.broker.metrics.record_partition_checks(changed.len());
+    let fetch_cx = FetchContext::new(cx, targets, params);
+    let mut grown: u64 = 0;
+    for id in changed.into_iter().chain(derived.iter().copied()) {
+        if let Some(target) = targets.get_mut(id) {
+            grown = grown.saturating_add(fetch_cx.growth(id, target).await);
+        }
+    }
+    grown
+}
+
+impl FetchContext<'_> {
+    /// Returns the number of bytes by which one partition has grown, or `u64::MAX` if it has to be reread immediately.
+    async fn growth(&self, id: u64, target: &mut Target) -> u64 {
+        let Ok(partition) = self.find_and_watch(id, target).await else { return u64::MAX };
+        if partition.check_epoch(LeaderEpoch(target.request.current_leader_epoch).max(NO_EPOCH)).is_err() {
+            return u64::MAX;
+        }
+        let progress = self.params.progress(&partition);
+        let first_unstable = self.params.first_unstable(&partition);
+        match (target.progress.replace(progress), &partition) {
+            // The number of bytes that have become stable is unknown.
+            _ if first_unstable != target.first_unstable => u64::MAX,
+            (Some(_), _) if first_unstable.is_some() => 0,
+            (Some(before), Readable::Data(_)) => progress.saturating_sub(before),
+            (Some(before), Readable::Meta(_) | Readable::System(_)) if before == progress => 0,
+            // The growth is unknown, so the partition must be reread: either its log was replaced since the last read,
+            // or it is derived from the metadata, and its growth is not measured in bytes.
+            _ => u64::MAX,
+        }
+    }
+}

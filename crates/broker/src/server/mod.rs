@@ -1,0 +1,7 @@
+//! Assembles a node, starts and stops it, and runs its periodic tasks.
+
+pub(crate) mod start;
+
+mod maintenance;
+
+mod clock;
