@@ -17,7 +17,8 @@ const SOURCES: [&str; 7] =
 
 fn main() -> io::Result<()> {
     let path_in = |variable| env::var_os(variable).map(PathBuf::from).ok_or_else(|| io::Error::other(variable));
-    let (package, out) = (path_in("CARGO_MANIFEST_DIR")?, path_in("OUT_DIR")?);
+    let package = path_in("CARGO_MANIFEST_DIR")?;
+    let out = path_in("OUT_DIR")?;
     println!("cargo::rerun-if-env-changed={REQUIRE_VARIABLE}");
     for source in SOURCES {
         println!("cargo::rerun-if-changed=../../console/{source}");
@@ -41,8 +42,8 @@ fn build(project: &Path, out: &Path) -> io::Result<Vec<String>> {
     for source in SOURCES {
         replace(&project.join(source), &work.join(source))?;
     }
-    let (wanted, installed) =
-        (fs::read(work.join("package-lock.json"))?, work.join("node_modules/installed-lock.json"));
+    let wanted = fs::read(work.join("package-lock.json"))?;
+    let installed = work.join("node_modules/installed-lock.json");
     if fs::read(&installed).ok().as_ref() != Some(&wanted) {
         let flags = ["--omit=dev", "--ignore-scripts", "--prefer-offline", "--loglevel=error"];
         // By default, npm waits for 15 minutes if a firewall drops its packets.

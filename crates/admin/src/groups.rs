@@ -113,7 +113,8 @@ pub async fn compute_reset_offsets(
             Some(offset) => offset.clone(),
             None => Err(ErrorCode::UnknownTopicOrPartition.into()),
         };
-        let (first, end) = (lookup(&first)?, lookup(&ends)?);
+        let first = lookup(&first)?;
+        let end = lookup(&ends)?;
         let current = committed.get(key).copied().filter(|offset| *offset >= 0);
         let unclamped = match target {
             ResetTarget::Earliest => first,

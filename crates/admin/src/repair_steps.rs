@@ -83,7 +83,9 @@ fn partition_steps(assignment: &Assignment, fenced: &[BrokerId]) -> Vec<String> 
     let offline_replicas = |index: usize| -> Vec<BrokerId> {
         assignment.offline_replicas(index).into_iter().filter(|id| !fenced.contains(id)).collect()
     };
-    let (mut leaderless, mut lost, mut degraded) = (Vec::new(), Vec::new(), Vec::new());
+    let mut leaderless = Vec::new();
+    let mut lost = Vec::new();
+    let mut degraded = Vec::new();
     for (index, partition) in assignment.partitions.iter().enumerate() {
         if partition.isr.is_empty() && partition.replicas.iter().any(|id| fenced.contains(id)) {
             continue;

@@ -68,7 +68,9 @@ impl Producer {
         topic: String,
         partitions: Vec<i32>,
     ) -> Result<Self, WireError> {
-        let (identity, connections, leaders) = (ProducerIdAndEpoch::NONE, BTreeMap::new(), Vec::new());
+        let identity = ProducerIdAndEpoch::NONE;
+        let connections = BTreeMap::new();
+        let leaders = Vec::new();
         let mut producer =
             Self { transactional_id, topic, partitions, identity, nodes, connections, coordinator: None, leaders };
         producer.call_coordinator(Instant::now() + MAX_BLOCK, Connection::init_producer_id)?;
@@ -111,7 +113,8 @@ impl Producer {
     /// Writes the transaction's records, and retries each one until it is acknowledged.
     fn produce(&mut self, deadline: Instant) -> Result<(), WireError> {
         let batch = record_batch(Some(self.identity), 1, VALUE_BYTES);
-        let (mut pending, mut retries) = (self.partitions.clone(), 0);
+        let mut pending = self.partitions.clone();
+        let mut retries = 0;
         loop {
             let errors = self.send_batches(&mut pending, &batch);
             if pending.is_empty() {
@@ -145,7 +148,8 @@ impl Producer {
         for partition in pending.iter() {
             by_leader.entry(self.leader(*partition)).or_default().push(*partition);
         }
-        let (mut errors, mut in_flight) = (Vec::new(), Vec::new());
+        let mut errors = Vec::new();
+        let mut in_flight = Vec::new();
         for (leader, partitions) in by_leader {
             let sent = leader.ok_or(WireError::UnknownNode).and_then(|leader| {
                 let send = |node: &mut Connection| {

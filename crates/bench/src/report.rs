@@ -111,7 +111,8 @@ fn write_goal_table(out: &mut String, results: &Results, goals: &[Goal]) {
     line!(out, "\nRelative goals compare medians. {missed} of {} goals were missed.\n", evaluated.len());
     line!(out, "| goal | subject | bound | result |\n| --- | --- | --- | --- |");
     for (goal, result) in evaluated {
-        let (value, outcome) = (format_number(result.value), if result.passed { "pass" } else { "**miss**" });
+        let value = format_number(result.value);
+        let outcome = if result.passed { "pass" } else { "**miss**" };
         line!(
             out,
             "| {}: {} | {} | {} | {value} {outcome} |",

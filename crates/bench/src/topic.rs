@@ -104,7 +104,8 @@ impl Topic {
         pending: &mut Vec<i32>,
         batch: Batch,
     ) -> Result<Option<WireError>, WireError> {
-        let (mut rejected, mut rejection) = (0, None);
+        let mut rejected = 0;
+        let mut rejection = None;
         while rejected < pending.len() {
             let range = rejected..pending.len().min(rejected + PARTITIONS_PER_REQUEST);
             let partitions = &pending[range.clone()];
@@ -147,7 +148,9 @@ impl Topic {
     /// with valid checksums.
     pub fn read_back(&self) -> Result<u64, MeasureError> {
         let mismatch = |read| MeasureError::ReadBackMismatch { acked: self.acked, read };
-        let (start, mut records, mut bytes) = (Instant::now(), 0, 0);
+        let start = Instant::now();
+        let mut records = 0;
+        let mut bytes = 0;
         for (leader, partitions) in self.partitions_by_leader()? {
             let mut node = Connection::open(leader)?;
             for chunk in partitions.chunks(PARTITIONS_PER_REQUEST) {

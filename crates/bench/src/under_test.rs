@@ -30,7 +30,8 @@ impl BrokerUnderTest {
         partitions: u32,
         setting: Option<&str>,
     ) -> Result<String, MeasureError> {
-        let (bootstrap, partitions) = (self.process.bootstrap(), partitions.to_string());
+        let bootstrap = self.process.bootstrap();
+        let partitions = partitions.to_string();
         let mut args = vec!["create", &bootstrap, name, "1", &partitions, "1", "1"];
         args.extend(setting);
         let output = bench.client.probe(&args, TOPIC_TIMEOUT)?;

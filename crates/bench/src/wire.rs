@@ -128,7 +128,8 @@ impl Connection {
             fields.skip_string()?;
             fields.skip(4)?;
             let topics = fields.i32()?;
-            let (mut error, mut partitions) = (0, Vec::new());
+            let mut error = 0;
+            let mut partitions = Vec::new();
             if topics > 0 {
                 error = fields.i16()?;
                 fields.skip_string()?;
@@ -156,7 +157,8 @@ impl Connection {
         let response = self.send(request)?;
         let (code, quorum) = self.read(&response, |fields| {
             fields.skip(1 + 2 + 1 + 1 + METADATA_LOG.len() + 1 + 4)?;
-            let (code, leader) = (fields.i16()?, fields.i32()?);
+            let code = fields.i16()?;
+            let leader = fields.i32()?;
             fields.skip(4 + 8)?;
             let [voters] = fields.bytes()?;
             Some((code, Quorum { leader, voters: voters.saturating_sub(1) }))
@@ -305,7 +307,8 @@ impl ResponseReader<'_> {
 
     /// Reads a node's ID, host and port. The address is `None` if the host is not an IP address.
     fn read_node(&mut self) -> Option<(i32, Option<SocketAddr>)> {
-        let (id, length) = (self.i32()?, usize::try_from(self.i16()?).unwrap_or(0));
+        let id = self.i32()?;
+        let length = usize::try_from(self.i16()?).unwrap_or(0);
         let host = String::from_utf8_lossy(self.0.get(..length)?).parse().ok();
         self.skip(length)?;
         let port = u16::try_from(self.i32()?).ok();
@@ -315,8 +318,10 @@ impl ResponseReader<'_> {
     fn read_partition(&mut self) -> Option<PartitionMetadata> {
         const INT32_SIZE: usize = 4;
         self.skip(2)?;
-        let (index, leader) = (self.i32()?, self.i32()?);
-        let (replicas, preferred_leader) = (self.i32()?, self.i32()?);
+        let index = self.i32()?;
+        let leader = self.i32()?;
+        let replicas = self.i32()?;
+        let preferred_leader = self.i32()?;
         self.skip(INT32_SIZE * usize::try_from(replicas - 1).ok()?)?;
         let isr_size = self.i32()?;
         self.skip(INT32_SIZE * usize::try_from(isr_size).ok()?)?;

@@ -66,7 +66,8 @@ impl DemoThread {
         bootstrap: String,
         credentials: Option<PathBuf>,
     ) -> (DemoThread, impl FnOnce() -> Result<(), Failure>) {
-        let ((stop, stopped), (report, outcome)) = (oneshot::channel(), mpsc::sync_channel(2));
+        let (stop, stopped) = oneshot::channel();
+        let (report, outcome) = mpsc::sync_channel(2);
         let thread = thread::spawn(move || {
             let save = |ids: &TopicIds| {
                 let text = format!("{}\n", serde_json::json!(ids));

@@ -75,7 +75,8 @@ fn format_leaderless(leaderless: &[LeaderlessPartition]) -> String {
         let and_more = if more > 0 { format!(" and {more} more") } else { String::new() };
         (names.len() + more, names.join(", ") + &and_more)
     };
-    let ((stale, stale_names), (missing, missing_names)) = (summarize(true), summarize(false));
+    let (stale, stale_names) = summarize(true);
+    let (missing, missing_names) = summarize(false);
     if leaderless.is_empty() {
         return "Every partition has a replica with all committed records on a surviving node.\n".to_owned();
     }

@@ -36,7 +36,8 @@ pub fn run(Run { start: args, supervision }: &Run) -> Result<(), Failure> {
     let open_files = real::raise_open_file_limit();
     info!(version = VERSION, open_files, memory_limit_bytes = resolved.config.memory_limit_bytes, "starting broker");
     let settings::ResolvedSettings { settings, config, .. } = resolved;
-    let ([workers, sync, replication, background], default) = (config.thread_counts, real::Options::default());
+    let [workers, sync, replication, background] = config.thread_counts;
+    let default = real::Options::default();
     let threads = real::Options {
         workers: workers.unwrap_or(default.workers),
         sync_threads: sync.unwrap_or(default.sync_threads),
@@ -70,7 +71,8 @@ pub fn run(Run { start: args, supervision }: &Run) -> Result<(), Failure> {
         }
         // Testcontainers and similar tools wait for this exact Kafka log message.
         info!("Transitioning from RECOVERY to RUNNING");
-        let (ready, startup_ms) = (Ready::of_broker(&broker, &config), started_at.elapsed().as_millis() as u64);
+        let ready = Ready::of_broker(&broker, &config);
+        let startup_ms = started_at.elapsed().as_millis() as u64;
         if let Err(failure) = ready_file.announce(&ready, || banner::print(&ready, &config, startup_ms)) {
             broker.shutdown().await;
             return Err(failure);

@@ -343,7 +343,8 @@ fn start(node: &Node, args: &Up, all: &[Node], running: &Mutex<NodeProcesses>) -
 fn wait_until_ready(children: &mut [Child]) -> Result<Ready, usize> {
     let (sender, receiver) = mpsc::sync_channel(children.len());
     for (index, child) in children.iter_mut().enumerate() {
-        let (output, sender) = (child.stdout.take(), sender.clone());
+        let output = child.stdout.take();
+        let sender = sender.clone();
         thread::spawn(move || {
             let line = output.and_then(|output| BufReader::new(output).lines().next()?.ok());
             let ready = line.and_then(|line| serde_json::from_str::<Ready>(&line).ok());
@@ -425,7 +426,8 @@ fn watch(
         let exit = child.wait();
         if !running.lock().is_stopping {
             let exit_status = exit.map_or_else(|e| e.to_string(), |status| status.to_string());
-            let (id, restart_command) = (nodes[index].id, restart_command.unwrap_or_default());
+            let id = nodes[index].id;
+            let restart_command = restart_command.unwrap_or_default();
             let out: &mut dyn Write = if uses_stdout { &mut stdout() } else { &mut stderr() };
             // The other nodes keep running even if the stream is closed.
             let _ = writeln!(out, "node {id} exited: {exit_status}\n  start it again with: {restart_command}");

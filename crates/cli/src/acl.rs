@@ -137,7 +137,8 @@ impl Add {
         let supported = [resource_type.operations(), &[Operation::All]].concat();
         if let Some(operation) = self.operations.iter().find(|operation| !supported.contains(operation)) {
             let names: Vec<_> = supported.iter().map(|operation| operation_name(*operation)).collect();
-            let (operation, kind) = (operation_name(*operation), resource_type.name().to_lowercase().replace('_', " "));
+            let operation = operation_name(*operation);
+            let kind = resource_type.name().to_lowercase().replace('_', " ");
             let text = format!("operation {operation} is not valid for a {kind}: expected one of {}", names.join(", "));
             return Err(CliError::Usage(text));
         }

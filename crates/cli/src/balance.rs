@@ -32,9 +32,11 @@ pub async fn run(args: Args) -> Result<(), CliError> {
 
     let mut report = Report::new(&["topic", "partition", "from", "to", "bytes", "preferred_leader", "result"]);
     for ((index, target), outcome) in plan.targets.iter().zip(outcomes) {
-        let ((topic, partition), current) = (&assignment.names[*index], &assignment.partitions[*index]);
+        let (topic, partition) = &assignment.names[*index];
+        let current = &assignment.partitions[*index];
         let [before, after] = [&current.replicas, target].map(|ids| BrokerId::to_integers(ids));
-        let (from, to) = (without(&before, &after), without(&after, &before));
+        let from = without(&before, &after);
+        let to = without(&after, &before);
         let bytes = current.bytes.saturating_mul(to.len() as u64);
         let leader = after.first().filter(|first| before.first() != Some(*first));
         let ids = |ids: Vec<i32>| if ids.is_empty() { Value::Null } else { json!(ids) };

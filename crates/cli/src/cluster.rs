@@ -67,7 +67,8 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
     let leaderless = partitions().filter(|p| p.leader < 0).count();
     let under_replicated = partitions().filter(|p| p.isr.len() < p.replicas.len()).count();
     let cluster_id = metadata.cluster_id.clone().unwrap_or_default();
-    let (topics, count) = (stored_topics(&metadata).count(), partitions().count());
+    let topics = stored_topics(&metadata).count();
+    let count = partitions().count();
     // With dedicated controllers, the controller ID in Metadata is an arbitrary broker.
     let controller_id = quorum.iter().flatten().next().map_or(metadata.controller_id, |quorum| quorum.leader_id);
     let columns = &["broker", "host", "port", "rack", "controller", "leads", "replicas", "free_bytes", "total_bytes"];
@@ -102,7 +103,8 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
     // Metadata omits fenced brokers. If DescribeCluster is unsupported or denied, the table lacks them too.
     for node in client.nodes().await.unwrap_or_default().into_iter().filter(|node| node.is_fenced) {
         let replicas = partitions().filter(|p| p.replicas.contains(&node.id)).count();
-        let (host, port) = (&node.address.host, node.address.port);
+        let host = &node.address.host;
+        let port = node.address.port;
         let mut cells = vec![json!(node.id), json!(host), json!(port), json!(node.rack), json!(false), json!(0)];
         cells.extend([json!(replicas), Value::Null, Value::Null]);
         brokers.add_row(cells);

@@ -160,7 +160,8 @@ fn run_verify(args: &Verify, output: Output) -> Result<(), CliError> {
     let dir = log_dir(&args.dir);
     let (mut image, snapshot) = load_latest_snapshot(&dir)?;
     let snapshot_end = image.offset() + 1;
-    let (mut batches, mut applied) = (0u64, 0);
+    let mut batches = 0u64;
+    let mut applied = 0;
     let mut next = None;
     for_each_batch(&dir, |batch, entries| {
         let header = &batch.header;
@@ -181,7 +182,8 @@ fn run_verify(args: &Verify, output: Output) -> Result<(), CliError> {
         batches += 1;
         for (offset, records) in entries.iter().filter(|(offset, _)| *offset >= snapshot_end) {
             if header.partition_leader_epoch < image.epoch() {
-                let (batch_epoch, previous_epoch) = (header.partition_leader_epoch, image.epoch());
+                let batch_epoch = header.partition_leader_epoch;
+                let previous_epoch = image.epoch();
                 return Err(CliError::Failed(format!(
                     "the leader epoch decreases from {previous_epoch} to {batch_epoch} at offset {offset}"
                 )));

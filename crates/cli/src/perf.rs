@@ -183,7 +183,8 @@ async fn run_produce(client: &mut Client, args: &Produce) -> Result<Value, CliEr
     let progress = Progress::until_done("records");
     let mut values = Values::new(args.size, args.batch_bytes);
     let mut samples = Vec::new();
-    let (mut batch_records, started) = (0, Instant::now());
+    let mut batch_records = 0;
+    let started = Instant::now();
     for record in 0..args.records {
         producer.push(None, clock.wall_ms(), None, Some(values.next()), &[]);
         batch_records += 1;
@@ -216,7 +217,9 @@ async fn run_consume(client: &mut Client, args: &Consume) -> Result<Value, CliEr
         }
     }
     let progress = Progress::until_done("records");
-    let (mut records, mut bytes, started) = (0u64, 0u64, Instant::now());
+    let mut records = 0u64;
+    let mut bytes = 0u64;
+    let started = Instant::now();
     let mut last_record_time = Instant::now();
     let is_done = |fetcher: &Fetcher, records: u64| match args.records {
         Some(limit) => records >= limit,
@@ -258,7 +261,8 @@ async fn run_e2e(client: &mut Client, args: &EndToEnd) -> Result<Value, CliError
     let mut fetcher = Fetcher::new(Isolation::ReadUncommitted, FetchLimits::default());
     let progress = Progress::until_done("records");
     let mut values = Values::new(args.size, 0);
-    let (mut samples, started) = (Vec::new(), Instant::now());
+    let mut samples = Vec::new();
+    let started = Instant::now();
     for _ in 0..args.records {
         let sent_at = Instant::now();
         producer.push(Some(partition), clock.wall_ms(), None, Some(values.next()), &[]);

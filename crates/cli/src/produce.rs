@@ -196,7 +196,9 @@ impl<'a> LineProducer<'a> {
             )));
         }
         let progress = Progress::new("records sent");
-        let (sent, failed, clock) = (BTreeMap::new(), BTreeMap::new(), RealClock::default());
+        let sent = BTreeMap::new();
+        let failed = BTreeMap::new();
+        let clock = RealClock::default();
         let batch_bytes = max_batch_bytes(client, topic).await;
         Ok(LineProducer { client, producer, format, clock, progress, sent, failed, line_number: 0, batch_bytes })
     }

@@ -102,7 +102,8 @@ pub(crate) fn assign_ranges(
         if consumers == 0 {
             continue;
         }
-        let (per_member, remainder) = (count / consumers, count % consumers);
+        let per_member = count / consumers;
+        let remainder = count % consumers;
         let mut next = 0;
         for (index, member) in (0..).zip(subscribers) {
             let range_len = per_member + i32::from(index < remainder);

@@ -35,7 +35,8 @@ pub struct ClientOptions {
 
 impl Default for ClientOptions {
     fn default() -> Self {
-        let (connect_timeout, request_timeout) = (Duration::from_secs(10), Duration::from_secs(30));
+        let connect_timeout = Duration::from_secs(10);
+        let request_timeout = Duration::from_secs(30);
         ClientOptions { client_id: "chronik".into(), sasl: None, tls: None, connect_timeout, request_timeout }
     }
 }
@@ -226,7 +227,8 @@ async fn exchange<R: Request, T>(
     is_broken: &mut bool,
     call: impl Future<Output = Result<T, CallError>>,
 ) -> Result<T, ClientError> {
-    let (api, was_broken) = (api_name::<R>(), std::mem::replace(is_broken, true));
+    let api = api_name::<R>();
+    let was_broken = std::mem::replace(is_broken, true);
     let result = match tokio::time::timeout(timeout, call).await {
         Ok(result) => result.map_err(|source| ClientError::Call { address: address.clone(), api, source }),
         Err(_) => Err(ClientError::Timeout { address: address.clone(), api, within: timeout }),

@@ -47,8 +47,12 @@ pub struct Client {
 impl Client {
     /// Creates a client without connecting to any broker.
     pub fn new(net: Arc<dyn Net>, bootstrap: Vec<HostPort>, options: ClientOptions) -> Self {
-        let (brokers, connections) = (BTreeMap::new(), BTreeMap::new());
-        let (bootstrap_connection, controller_id, router, throttle_ms) = (None, -1, None, 0);
+        let brokers = BTreeMap::new();
+        let connections = BTreeMap::new();
+        let bootstrap_connection = None;
+        let controller_id = -1;
+        let router = None;
+        let throttle_ms = 0;
         Client {
             net,
             options,

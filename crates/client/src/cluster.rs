@@ -203,7 +203,8 @@ impl Client {
     /// active controller.
     pub async fn quorum(&mut self) -> Result<Quorum, ClientError> {
         let first = self.any_broker().await?;
-        let (address, result) = (first.address().clone(), Quorum::describe(first).await);
+        let address = first.address().clone();
+        let result = Quorum::describe(first).await;
         let may_be_isolated = |error: &ClientError| match error {
             ClientError::Api(_) => error.code() == Some(ErrorCode::NotLeaderOrFollower),
             ClientError::UnsupportedVersion { .. } => false,
@@ -212,7 +213,8 @@ impl Client {
         if !result.as_ref().is_err_and(may_be_isolated) {
             return result;
         }
-        let (net, options) = (&*self.net, &self.options);
+        let net = &*self.net;
+        let options = &self.options;
         let ask = |other| async move {
             let mut connection = BrokerConnection::open(net, other, options).await?;
             Ok::<_, ClientError>((Quorum::describe(&mut connection).await?, connection))

@@ -31,7 +31,8 @@ const NO_RESPONSE: &str = "the port accepts connections, but the process does no
 /// attempt starts when one fails or after a short delay, so an address that hangs does not block the rest (RFC 8305).
 pub(crate) async fn first_success<T, E>(attempts: Vec<impl Future<Output = Result<T, E>>>) -> Result<T, Vec<E>> {
     let mut waiting = attempts.into_iter().enumerate();
-    let (mut running, mut errors) = (FuturesUnordered::new(), BTreeMap::new());
+    let mut running = FuturesUnordered::new();
+    let mut errors = BTreeMap::new();
     loop {
         if let Some((index, attempt)) = waiting.next() {
             running.push(async move { (index, attempt.await) });

@@ -119,8 +119,11 @@ pub struct Fetcher {
 impl Fetcher {
     /// Creates a fetcher with no assigned partitions.
     pub fn new(isolation: Isolation, limits: FetchLimits) -> Self {
-        let (positions, topics, unavailable) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let (max_decoded_bytes, last_refresh) = (MAX_DECODED_BYTES, Instant::now());
+        let positions = BTreeMap::new();
+        let topics = BTreeMap::new();
+        let unavailable = BTreeMap::new();
+        let max_decoded_bytes = MAX_DECODED_BYTES;
+        let last_refresh = Instant::now();
         Fetcher { limits, max_decoded_bytes, isolation, positions, topics, unavailable, last_refresh }
     }
 
@@ -180,7 +183,8 @@ impl Fetcher {
             sent.push((leader, partitions, version));
         }
         // Every response must be read, even after an error, so that a later request does not receive a stale response.
-        let (mut fetched, mut fatal_error) = (Vec::new(), None);
+        let mut fetched = Vec::new();
+        let mut fatal_error = None;
         let mut budget = DecodeBudget::new(self.max_decoded_bytes);
         for (leader, partitions, version) in sent {
             let response = match version {

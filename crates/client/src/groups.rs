@@ -248,7 +248,8 @@ impl Client {
         for topic in response.topics {
             for p in topic.partitions {
                 let metadata = p.metadata.map(|m| m.to_string());
-                let (epoch, offset) = (p.committed_leader_epoch, p.committed_offset);
+                let epoch = p.committed_leader_epoch;
+                let offset = p.committed_offset;
                 add_offset(&topic.name, p.partition_index, p.error_code, offset, epoch, metadata)?;
             }
         }
@@ -257,7 +258,8 @@ impl Client {
             for topic in group.topics {
                 for p in topic.partitions {
                     let metadata = p.metadata.map(|m| m.to_string());
-                    let (epoch, offset) = (p.committed_leader_epoch, p.committed_offset);
+                    let epoch = p.committed_leader_epoch;
+                    let offset = p.committed_offset;
                     add_offset(&topic.name, p.partition_index, p.error_code, offset, epoch, metadata)?;
                 }
             }

@@ -74,7 +74,8 @@ impl Client {
     ///
     /// Fails if a password is set for a mechanism other than SCRAM, the request fails, or the broker rejects a change.
     pub async fn alter_user(&mut self, name: &str, changes: &[CredentialChange]) -> Result<(), ClientError> {
-        let (mut upsertions, mut deletions) = (Vec::new(), Vec::new());
+        let mut upsertions = Vec::new();
+        let mut deletions = Vec::new();
         for change in changes {
             match change {
                 CredentialChange::Set { mechanism, password, iterations } => {

@@ -432,7 +432,8 @@ impl BrokerConfig {
     pub fn http_api_listener(&self) -> usize {
         let preference = |index: &usize| {
             let listener = &self.listeners[*index];
-            let (is_open, is_internal) = (!listener.authenticates(), self.is_internal_listener(*index));
+            let is_open = !listener.authenticates();
+            let is_internal = self.is_internal_listener(*index);
             // The API serves remote clients of a TLS listener only over HTTPS, which needs authentication.
             (listener.controller, is_open, is_open && listener.tls.is_some(), is_internal, listener.sasl.is_none())
         };
@@ -536,7 +537,8 @@ fn http_listener(settings: &Settings) -> Result<Option<(HostPort, u16)>, ConfigE
 }
 
 fn node_id(settings: &Settings) -> Result<Option<i32>, ConfigError> {
-    let (node, broker) = (settings.setting("node.id"), settings.setting("broker.id"));
+    let node = settings.setting("node.id");
+    let broker = settings.setting("broker.id");
     let broker_id = settings.int("broker.id");
     match (node, broker) {
         (Some(node), Some(broker)) if broker_id >= 0 && node.value != broker.value => Err(ConfigError::Conflict {

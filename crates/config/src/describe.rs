@@ -261,7 +261,8 @@ fn build_entry(
     synonyms: Vec<Synonym>,
     read_only: bool,
 ) -> DescribedConfig {
-    let (sensitive, name) = (key.is_sensitive(), name.to_owned());
+    let sensitive = key.is_sensitive();
+    let name = name.to_owned();
     let value = value.filter(|_| !sensitive).map(|value| value.to_string());
     let has_effect = value.as_deref().is_none_or(|value| key.has_effect(value));
     DescribedConfig {

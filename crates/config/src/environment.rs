@@ -66,7 +66,8 @@ pub struct Environment {
 /// are skipped, as are the variables that Kubernetes injects for a service named `kafka` or `chronik`.
 pub fn from_env(variables: impl Iterator<Item = (String, String)>) -> Environment {
     let mut ranked_entries: Vec<(usize, Entry)> = Vec::new();
-    let (mut create_topics, mut cluster_id) = (RankedValue::default(), RankedValue::default());
+    let mut create_topics = RankedValue::default();
+    let mut cluster_id = RankedValue::default();
     let mut jaas_file = None;
     for (name, value) in variables {
         match name.as_str() {

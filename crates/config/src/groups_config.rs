@@ -124,7 +124,8 @@ impl ConsumerGroupsConfig {
             "group.consumer.max.assignment.interval.ms",
         )?;
         if heartbeat_interval_ms >= session_timeout_ms {
-            let (interval, timeout) = ("group.consumer.heartbeat.interval.ms", "group.consumer.session.timeout.ms");
+            let interval = "group.consumer.heartbeat.interval.ms";
+            let timeout = "group.consumer.session.timeout.ms";
             return Err(conflict_error(settings, interval, timeout));
         }
         Ok(ConsumerGroupsConfig {

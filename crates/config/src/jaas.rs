@@ -55,7 +55,8 @@ impl LoginModule {
 /// Returns a description of the expected syntax if the file is malformed or a broker section contains a `${name}`
 /// reference.
 pub fn parse_jaas_file(text: &str) -> Result<Vec<Entry>, &'static str> {
-    let (mut lexer, mut entries) = (JaasLexer(text), Vec::new());
+    let mut lexer = JaasLexer(text);
+    let mut entries = Vec::new();
     while lexer.peek().is_some() {
         let section = lexer.next_token()?.unwrap_or_default();
         lexer.expect('{', "a section in the form KafkaServer { ... };")?;
@@ -135,7 +136,8 @@ impl JaasLexer<'_> {
             self.0 = rest;
             return Ok((!word.is_empty()).then(|| word.to_owned()));
         };
-        let (mut word, mut chars) = (String::new(), self.0[1..].chars());
+        let mut word = String::new();
+        let mut chars = self.0[1..].chars();
         loop {
             match chars.next().ok_or("a closing quote after each quoted value in the JAAS configuration")? {
                 '\\' => word.extend(chars.next()),

@@ -294,7 +294,8 @@ impl Listener {
             return Ok(());
         }
         if !self.authenticates() {
-            let (key, address) = (listeners_key(settings), self.address.to_string());
+            let key = listeners_key(settings);
+            let address = self.address.to_string();
             return Err(ListenerError::Exposed { key, address, at: settings.location(key).into() });
         }
         let mut mechanisms = self.sasl.iter().flat_map(|sasl| sasl.mechanisms.iter().copied());

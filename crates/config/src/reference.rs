@@ -181,7 +181,9 @@ fn write_ignored_table<'a>(page: &mut String, scope: &str, keys: impl Iterator<I
 }
 
 fn write_row(page: &mut String, key: &Key) {
-    let (config_type, default, doc) = (key.config_type.as_str(), default_text(key), key.doc.replace('|', "\\|"));
+    let config_type = key.config_type.as_str();
+    let default = default_text(key);
+    let doc = key.doc.replace('|', "\\|");
     writeln!(page, "| `{}` | {config_type} | {default} | {doc} |", key.name).expect("writing to a String cannot fail");
 }
 

@@ -128,9 +128,11 @@ impl Settings {
 
     fn no_effect_warnings(&self) -> Vec<Warning> {
         let warning = |(name, settings): (&String, &Vec<Setting>)| {
-            let (key, last) = (table::broker_key(name)?, settings.last()?);
+            let key = table::broker_key(name)?;
+            let last = settings.last()?;
             let is_non_default = key.default_value().as_ref() != Some(&last.value);
-            let (name, at) = (name.clone(), Box::new(last.at.clone()));
+            let name = name.clone();
+            let at = Box::new(last.at.clone());
             match key.status {
                 SupportStatus::Removed => Some(Warning::Removed { key: name, at }),
                 SupportStatus::Ignored if is_non_default => Some(Warning::NoEffect { key: name, at }),

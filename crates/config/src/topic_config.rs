@@ -284,9 +284,11 @@ pub fn validate_topic_overrides<'a>(
         validate_topic_config(key, value)?;
     }
     let topic = TopicConfig::resolve(broker, overrides);
-    let (value, limit) = (topic.min_compaction_lag_ms, topic.max_compaction_lag_ms);
+    let value = topic.min_compaction_lag_ms;
+    let limit = topic.max_compaction_lag_ms;
     if value > limit {
-        let (key, limit_key) = ("min.compaction.lag.ms", "max.compaction.lag.ms");
+        let key = "min.compaction.lag.ms";
+        let limit_key = "max.compaction.lag.ms";
         return Err(TopicConfigError::Exceeds { key, value, limit_key, limit });
     }
     Ok(())

@@ -227,7 +227,8 @@ where
     I: Iterator + Send,
     R: Send,
 {
-    let (remaining, results) = (Mutex::new(items), Mutex::new(Vec::new()));
+    let remaining = Mutex::new(items);
+    let results = Mutex::new(Vec::new());
     let next = || remaining.lock().next();
     disk.run_concurrently(&|| {
         while let Some(item) = next() {

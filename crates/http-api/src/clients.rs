@@ -173,7 +173,8 @@ pub(crate) fn new_client(context: &Context) -> Client {
 /// Returns this node if it serves clients, and otherwise the other unfenced brokers followed by this node.
 fn bootstrap_servers(context: &Context) -> Vec<HostPort> {
     let gateway = &context.state.gateway;
-    let (image, own_id) = (gateway.metadata().image(), gateway.node_id());
+    let image = gateway.metadata().image();
+    let own_id = gateway.node_id();
     let others = image.brokers().filter(|broker| !broker.fenced && broker.id != own_id && !gateway.is_serving());
     others.map(|broker| broker.id).chain([own_id]).map(|id| address_of(id.0)).collect()
 }

@@ -146,7 +146,8 @@ pub(crate) async fn run_metered(
 
 /// Runs `work`, and charges its thread time to the caller's request quota.
 pub(crate) async fn charge_time<T>(context: &Context, work: impl Future<Output = T>) -> T {
-    let (mut work, mut spent) = (pin!(work), Duration::ZERO);
+    let mut work = pin!(work);
+    let mut spent = Duration::ZERO;
     let timed = poll_fn(|cx| {
         let start = Instant::now();
         let polled = work.as_mut().poll(cx);

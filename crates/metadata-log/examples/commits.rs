@@ -51,7 +51,8 @@ fn main() {
     for in_flight in [1, 16, 256, 2_048] {
         for writer in [Writer::Standalone, Writer::Raft] {
             std::fs::create_dir_all(&dir).expect("cannot create the data directory");
-            let (env, data_dir) = (env.clone(), dir.clone());
+            let env = env.clone();
+            let data_dir = dir.clone();
             let benchmark =
                 async move { (restart_ms(&env, &data_dir, writer).await, measure(&env, &data_dir, in_flight).await) };
             let (restart_ms, (seconds, control_us)) = tasks.run(benchmark).expect("the benchmark panicked");
@@ -96,7 +97,9 @@ async fn restart_ms(env: &Env, dir: &Path, writer: Writer) -> f64 {
     let controller = start(env, dir).await;
     if writer == Writer::Raft {
         // The first request to join only makes this node the single voter.
-        let (node_id, directory_id, host) = (2, Uuid::from_u128(2), String::new());
+        let node_id = 2;
+        let directory_id = Uuid::from_u128(2);
+        let host = String::new();
         let join = JoinQuorum {
             node_id: BrokerId(node_id),
             directory_id,
@@ -132,7 +135,8 @@ async fn measure(env: &Env, dir: &Path, in_flight: usize) -> (f64, f64) {
     env.tasks.spawn_on(
         0,
         Box::pin(async move {
-            let (started_at, cpu_before_us) = (Instant::now(), control_plane_cpu_us());
+            let started_at = Instant::now();
+            let cpu_before_us = control_plane_cpu_us();
             let mut pending = VecDeque::with_capacity(in_flight);
             for number in 0..commits {
                 if pending.len() == in_flight {

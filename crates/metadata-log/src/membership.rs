@@ -347,7 +347,8 @@ fn decide_for_any_role(
             own.node_id
         ));
     }
-    let (level, supported) = (responding().map(|(_, response)| response.cluster_level).max(), own.supported_level);
+    let level = responding().map(|(_, response)| response.cluster_level).max();
+    let supported = own.supported_level;
     if let Some(level) = level.filter(|level| *level > supported) {
         return FormationAction::Refuse(FeatureLevelError::NodeTooOld { level, supported }.to_string());
     }

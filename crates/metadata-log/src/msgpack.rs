@@ -207,7 +207,8 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let (depth, has_fields) = (self.depth, self.peek()? == Marker::FixMap(1));
+        let depth = self.depth;
+        let has_fields = self.peek()? == Marker::FixMap(1);
         if has_fields {
             self.begin(true)?;
         }

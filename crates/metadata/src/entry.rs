@@ -92,7 +92,8 @@ pub fn decode(value: &[u8]) -> Result<Vec<Record>, EntryError> {
     };
     let mut records = Vec::new();
     while !rest.is_empty() {
-        let (index, position) = (records.len(), value.len() - rest.len());
+        let index = records.len();
+        let position = value.len() - rest.len();
         let (record, after) = split_framed(rest).ok_or(EntryError::Truncated { index, position })?;
         records.push(Record::decode(record).map_err(|source| EntryError::Record { index, position, source })?);
         rest = after;

@@ -98,7 +98,8 @@ impl Image {
     ///
     /// Returns [`FeatureLevelError`] if the request is too new, or if it would admit a node that is too old.
     pub fn check_feature_level(&self, request: &Request) -> Result<(), FeatureLevelError> {
-        let (level, feature) = (self.feature_level(), request.feature());
+        let level = self.feature_level();
+        let feature = request.feature();
         let supported = match request {
             _ if !self.supports(feature) => return Err(FeatureLevelError::RequestTooNew { level, feature }),
             Request::JoinQuorum(request) => request.supported_level,

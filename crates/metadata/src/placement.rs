@@ -148,7 +148,8 @@ impl ReplicaPlacer<'_> {
     fn new_replica_cost(&self, chosen: &[usize], index: usize, distance: u64) -> [u64; 4] {
         let topic = &self.topic;
         let (Broker { id, .. }, load) = &self.brokers[index];
-        let (leaders, followers) = (count(&topic.leaders, *id), count(&topic.followers, *id));
+        let leaders = count(&topic.leaders, *id);
+        let followers = count(&topic.followers, *id);
         let Some((leader, leader_load)) = chosen.first().map(|leader| &self.brokers[*leader]) else {
             return [leaders, load.preferred_leaders, followers, load.replicas];
         };

@@ -123,7 +123,8 @@ pub fn encode_to<E>(image: &Image, mut sink: impl FnMut(&[u8]) -> Result<(), E>)
     chunk.extend_from_slice(&image.offset().to_be_bytes());
     chunk.extend_from_slice(&image.epoch().to_be_bytes());
     chunk.extend_from_slice(&records.to_be_bytes());
-    let (mut crc, mut result) = (0, Ok(()));
+    let mut crc = 0;
+    let mut result = Ok(());
     image.for_each_record(|record| {
         entry::write_framed(record, &mut chunk);
         if chunk.len() >= CHUNK_BYTES && result.is_ok() {
@@ -182,7 +183,8 @@ pub fn decode_header(bytes: &[u8]) -> Result<SnapshotHeader, SnapshotError> {
 ///
 /// Returns [`SnapshotError`] if the snapshot is truncated or corrupt, or was written by a newer version of Chronik.
 pub fn decode(bytes: &[u8]) -> Result<Image, SnapshotError> {
-    let (header, end) = (verify(bytes)?, bytes.len() - CRC_LEN);
+    let header = verify(bytes)?;
+    let end = bytes.len() - CRC_LEN;
     if header.feature_level > LATEST_LEVEL {
         return Err(SnapshotError::FeatureLevel { found: header.feature_level });
     }
@@ -198,7 +200,8 @@ pub fn decode(bytes: &[u8]) -> Result<Image, SnapshotError> {
     if !rest.is_empty() {
         return Err(SnapshotError::Trailing(rest.len()));
     }
-    let (header_level, records) = (header.feature_level, image.feature_level());
+    let header_level = header.feature_level;
+    let records = image.feature_level();
     if header_level != records {
         return Err(SnapshotError::FeatureLevelMismatch { header: header_level, records });
     }
@@ -216,7 +219,8 @@ pub fn verify(bytes: &[u8]) -> Result<SnapshotHeader, SnapshotError> {
     if end < HEADER_LEN {
         return Err(SnapshotError::Short(bytes.len()));
     }
-    let (stored, computed) = (u32::from_be_bytes(field(bytes, end)), crc32c::crc32c(&bytes[..end]));
+    let stored = u32::from_be_bytes(field(bytes, end));
+    let computed = crc32c::crc32c(&bytes[..end]);
     if stored != computed {
         return Err(SnapshotError::Crc { len: end, computed, stored });
     }

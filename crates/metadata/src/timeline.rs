@@ -138,7 +138,8 @@ impl Timeline {
     /// Adds events in ascending order of offset, and evicts the oldest events of their kinds.
     pub fn extend(&mut self, events: Vec<Event>) {
         for event in events.into_iter().filter(|event| event.memory_bytes() <= event.kind.max_bytes()) {
-            let (ring, bytes) = (&mut self.rings[event.kind as usize], event.memory_bytes());
+            let ring = &mut self.rings[event.kind as usize];
+            let bytes = event.memory_bytes();
             while ring.bytes + bytes > event.kind.max_bytes()
                 && let Some(oldest) = ring.events.pop_front()
             {
@@ -178,7 +179,8 @@ pub fn events(before: &Image, offset: Offset, received_ms: i64, records: &[Recor
 pub fn proposal_events(before: &Image, received_ms: i64, entries: &[Vec<Record>]) -> Vec<Event> {
     let entries = (before.offset() + 1).onward().zip(entries);
     let mut entries = entries.filter(|(_, records)| has_events(records)).peekable();
-    let (mut all, mut image) = (Vec::new(), None::<Image>);
+    let mut all = Vec::new();
+    let mut image = None::<Image>;
     while let Some((offset, records)) = entries.next() {
         all.extend(events(image.as_ref().unwrap_or(before), offset, received_ms, records));
         // No event depends on the state of groups or on an entry without events, so those are not applied again.

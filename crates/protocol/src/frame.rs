@@ -146,7 +146,10 @@ fn parse(mut frame: Bytes, limits: DecodeLimits) -> Result<Frame, FrameError> {
         return Ok(Frame::NewerApiVersions { correlation_id });
     }
     if !(row.min..=row.max).contains(&api_version) {
-        let (name, min, max, client_id) = (row.name, row.min, row.max, client_id_for_log(frame));
+        let name = row.name;
+        let min = row.min;
+        let max = row.max;
+        let client_id = client_id_for_log(frame);
         return Err(FrameError::UnsupportedVersion { name, version: api_version, min, max, client_id });
     }
     let Some(header_version) = api::request_header_version(api_key, api_version) else {

@@ -86,7 +86,9 @@ impl Chunk {
     /// Returns [`PeerError::Truncated`] if the payload is shorter than the chunk header.
     pub fn decode(mut body: Bytes) -> Result<Self, PeerError> {
         let mut read_u64 = || body.try_get_u64().map_err(|_| PeerError::Truncated);
-        let (message, position, total) = (read_u64()?, read_u64()?, read_u64()?);
+        let message = read_u64()?;
+        let position = read_u64()?;
+        let total = read_u64()?;
         Ok(Chunk { message, position, total, bytes: body })
     }
 }

@@ -222,7 +222,8 @@ pub fn iterate(header: &BatchHeader, body: &Bytes, limits: Limits) -> Result<Rec
 
 impl Records {
     fn read(&mut self) -> Result<Record, RecordsError> {
-        let (index, count) = (self.index, self.header.records_count);
+        let index = self.index;
+        let count = self.header.records_count;
         let mut rest: &[u8] = &self.body;
         let record = next_record(&mut rest, index, count)?;
         let record = self.body.slice_ref(record);

@@ -54,7 +54,8 @@ pub fn decode_response<R: Request>(mut frame: Bytes, version: i16) -> Result<(i3
 
 /// Removes the header from a response frame, and returns its correlation ID.
 fn take_response_header(frame: &mut Bytes, version: i16) -> Result<i32, ProtoError> {
-    let (mut correlation_id, format) = (0_i32, Format { version, is_flexible: version >= 1 });
+    let mut correlation_id = 0_i32;
+    let format = Format { version, is_flexible: version >= 1 };
     Reader::read_from(frame, DecodeLimits::NONE, &mut |reader| {
         correlation_id.read(reader, format)?;
         reader.skip_tagged_fields(format)

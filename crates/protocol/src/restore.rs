@@ -112,7 +112,8 @@ pub fn check_header(header: &BatchHeader, body: &[u8]) -> Result<(), InvalidRest
 ///
 /// Returns [`InvalidRestoredBatch::Records`] or [`InvalidRestoredBatch::RecordOffsets`].
 pub fn check_records(header: &BatchHeader, body: &[u8], limits: Limits) -> Result<(), InvalidRestoredBatch> {
-    let (mut previous, mut is_ordered) = (-1, true);
+    let mut previous = -1;
+    let mut is_ordered = true;
     let walked = records::walk(header, body, limits, |record| {
         is_ordered = previous < record.offset_delta && record.offset_delta <= header.last_offset_delta;
         previous = record.offset_delta;

@@ -362,7 +362,8 @@ impl RecordValidator<'_> {
             self.rejected.add(index, || "Compacted topic cannot accept message without key.".to_owned());
         } else if self.create_time && timestamp != NO_TIMESTAMP && !(self.earliest..=self.latest).contains(&timestamp) {
             self.rejected.has_invalid_timestamp = true;
-            let (earliest, latest) = (self.earliest, self.latest);
+            let earliest = self.earliest;
+            let latest = self.latest;
             self.rejected.add(index, || {
                 format!(
                     "Timestamp {timestamp} of message with offset {index} is out of range. The timestamp should be \

@@ -473,7 +473,8 @@ impl Engine {
     /// offset lags by `MAX_PERSISTED_COMMIT_LAG` entries. It is always persisted after a membership change, because a
     /// restarted node finds its peers through the committed membership.
     fn vote_to_write(&mut self) -> Option<Vote> {
-        let (last, vote) = (self.last_issued_vote, self.vote());
+        let last = self.last_issued_vote;
+        let vote = self.vote();
         let is_new = (vote.epoch, vote.voted_for) != (last.epoch, last.voted_for);
         let is_commit_lagging = vote.commit_end >= last.commit_end + MAX_PERSISTED_COMMIT_LAG;
         if !is_new && !is_commit_lagging && !self.membership_changed {

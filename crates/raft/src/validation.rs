@@ -27,7 +27,8 @@ const HEARTBEATS_UNTIL_LOST: u8 = 3;
 /// Checks that a correct member could have sent `message` to `raft`.
 pub(crate) fn check(message: &Message, raft: &Raft<Store>, options: &EngineOptions) -> Result<(), MessageError> {
     let require = |condition: bool, problem| if condition { Ok(()) } else { Err(MessageError::Invalid(problem)) };
-    let (kind, last_index) = (message.get_msg_type(), raft.raft_log.last_index());
+    let kind = message.get_msg_type();
+    let last_index = raft.raft_log.last_index();
     // A follower forwards a ReadIndex request without a term, possibly to the member that it came from. raft-rs treats
     // any other message without a term as one of its own.
     let is_forwarded = kind == MessageType::MsgReadIndex;
@@ -55,7 +56,8 @@ pub(crate) fn check(message: &Message, raft: &Raft<Store>, options: &EngineOptio
         }
         MessageType::MsgSnapshot => {
             let snapshot = message.get_snapshot();
-            let (index, term) = (snapshot.get_metadata().index, snapshot.get_metadata().term);
+            let index = snapshot.get_metadata().index;
+            let term = snapshot.get_metadata().term;
             let is_in_range = (1..=MAX_INDEX).contains(&index) && (1..=message.term).contains(&term);
             require(is_in_range, "its snapshot's position is out of range")?;
             require(has_valid_members(snapshot), "its snapshot's members are invalid")?;
@@ -114,8 +116,8 @@ impl LostEntriesDetector {
         if message.get_msg_type() != MessageType::MsgHeartbeat || message.term < raft.term {
             return Ok(true);
         }
-        let (claim, is_consistent) =
-            ((message.from, message.term, message.commit), message.commit <= raft.raft_log.last_index());
+        let claim = (message.from, message.term, message.commit);
+        let is_consistent = message.commit <= raft.raft_log.last_index();
         // A leader receives no valid heartbeats that would reset the count. If another leader really exists, this one
         // resigns within an election timeout.
         if is_consistent || raft.state == StateRole::Leader {

@@ -129,7 +129,8 @@ fn parse_rule(chars: &mut Peekable<Chars<'_>>) -> Result<Rule, MalformedRules> {
                 };
                 Regex::new(pattern).map_err(expected)
             };
-            let (anchored, pattern) = (regex(&format!("^(?:{pattern})$"))?, regex(&pattern)?);
+            let anchored = regex(&format!("^(?:{pattern})$"))?;
+            let pattern = regex(&pattern)?;
             Rule::Replace { anchored, pattern, replacement, case }
         }
         _ => return Err(expected()),

@@ -236,7 +236,8 @@ impl ServerExchange {
         let principal = self.claim(user, authorization_id)?;
         // Compare digests in constant time, even for an unknown user, so that timing reveals neither whether the user
         // exists nor the password length.
-        let (expected, digest) = (accounts.password(user), |password: &str| Hash::Sha256.digest(password.as_bytes()));
+        let expected = accounts.password(user);
+        let digest = |password: &str| Hash::Sha256.digest(password.as_bytes());
         let is_match = bool::from(digest(expected.unwrap_or_default()).ct_eq(&digest(password)));
         match is_match && expected.is_some() && !user.is_empty() && !password.is_empty() {
             true => Ok(AuthenticatedUser { principal, proof: VerifiedCredential::Plain { user: user.to_owned() } }),
@@ -246,7 +247,8 @@ impl ServerExchange {
 
     fn challenge(&mut self, hash: Hash, token: &[u8], accounts: &impl Accounts) -> Result<ExchangeStep, String> {
         let first = ClientFirst::parse(token).map_err(|error| error.to_string())?;
-        let (principal, name) = (self.claim(&first.user, &first.authorization_id)?, first.user.clone());
+        let principal = self.claim(&first.user, &first.authorization_id)?;
+        let name = first.user.clone();
         let (credential, authenticated) = if first.is_token {
             let (credential, owner) = accounts.delegation_token(hash, &name);
             (

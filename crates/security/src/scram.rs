@@ -169,7 +169,8 @@ impl SaltFormat {
 
 /// Formats the low 130 bits of a 17-byte seed as a base-36 number, like the salts of Apache Kafka's tools.
 fn java_style_salt(seed: &[u8]) -> Vec<u8> {
-    let (mut number, mut digits) = (seed.to_vec(), Vec::new());
+    let mut number = seed.to_vec();
+    let mut digits = Vec::new();
     number[0] %= 4;
     while number.iter().any(|byte| *byte > 0) {
         let rest = number.iter_mut().fold(0, |rest, byte| {
@@ -231,7 +232,8 @@ impl ClientFirst {
         let text =
             std::str::from_utf8(token).ok().filter(|text| text.len() <= MAX_BYTES).ok_or(ScramError::Malformed)?;
         let mut parts = text.splitn(3, ',');
-        let (binding, authorization) = (parts.next().unwrap_or_default(), parts.next().ok_or(ScramError::Malformed)?);
+        let binding = parts.next().unwrap_or_default();
+        let authorization = parts.next().ok_or(ScramError::Malformed)?;
         let bare = parts.next().ok_or(ScramError::Malformed)?;
         match binding {
             "n" | "y" => {}
@@ -357,7 +359,9 @@ impl ScramClient {
         let mut attributes = first.split(',');
         let mut attribute =
             |name| attributes.next().and_then(|text| text.strip_prefix(name)).ok_or(ScramError::Malformed);
-        let (nonce, salt, iterations) = (attribute("r=")?, attribute("s=")?, attribute("i=")?);
+        let nonce = attribute("r=")?;
+        let salt = attribute("s=")?;
+        let iterations = attribute("i=")?;
         if !nonce.starts_with(&self.nonce) || nonce.len() == self.nonce.len() {
             return Err(ScramError::Nonce);
         }

@@ -67,7 +67,8 @@ impl Options<'_> {
     /// Returns the default options: seed 1, no extra settings, up to 2 ms of latency and a time limit of 10 simulated
     /// minutes.
     pub fn new(name: impl Into<String>) -> Self {
-        let (max_latency, time_limit) = (Duration::from_millis(2), Duration::from_secs(600));
+        let max_latency = Duration::from_millis(2);
+        let time_limit = Duration::from_secs(600);
         Options {
             name: name.into(),
             seed: 1,
@@ -143,7 +144,8 @@ impl Cluster {
     /// Creates a simulation with one broker per disk. No broker runs before [`Cluster::boot`] is called.
     pub fn new(options: Options<'_>, disks: Vec<SimDisk>, make_env: Rc<EnvFactory>) -> Self {
         let network = Arc::new(Network::new(options.seed, options.max_latency.as_millis() as u64));
-        let (executor, trace) = (Executor::new(!options.seed, network.clone()), Trace::default());
+        let executor = Executor::new(!options.seed, network.clone());
+        let trace = Trace::default();
         let nodes: Vec<_> = (0..).zip(disks).map(|(index, disk)| Node::new(&executor, index, disk)).collect();
         let machines = nodes.iter().map(|node| node.machine.clone()).collect();
         let mut settings = settings::owned(options.settings);
@@ -197,7 +199,8 @@ impl Cluster {
 
     /// Adds a client that runs on its own simulated host, called `name`.
     pub fn add_client(&mut self, name: String, client: impl Future<Output = ()> + 'static) {
-        let (machine, is_done) = (self.executor.add_machine(&name, 0, 0), Rc::new(Cell::new(false)));
+        let machine = self.executor.add_machine(&name, 0, 0);
+        let is_done = Rc::new(Cell::new(false));
         self.clients.push((machine.clone(), is_done.clone()));
         self.executor.spawn(&machine, async move {
             client.await;
@@ -501,8 +504,10 @@ impl Node {
     fn check_metadata(&self, checker: &Mutex<MetadataChecker>) -> Vec<String> {
         let mut process = self.process.lock();
         let Some(broker) = process.broker.upgrade() else { return Vec::new() };
-        let (log, name) = (broker.controller().log(), self.machine.name());
-        let (leader, image) = (log.leader(), log.image());
+        let log = broker.controller().log();
+        let name = self.machine.name();
+        let leader = log.leader();
+        let image = log.image();
         if process.checked.as_ref().is_some_and(|checked| checked.0 == leader && Arc::ptr_eq(&checked.1, &image)) {
             return Vec::new();
         }

@@ -223,7 +223,8 @@ impl Saboteur {
 
     fn corrupt_file(&mut self, cluster: &Cluster, node: usize) {
         use Corruption::*;
-        let (disk, rng) = (cluster.disk(node), &mut self.rng);
+        let disk = cluster.disk(node);
+        let rng = &mut self.rng;
         // Most files are indexes and checkpoints, so the files that hold data are chosen more often than their share.
         let (directory, suffix) = *rng.pick(&[
             ("", ""),

@@ -287,7 +287,8 @@ impl FaultDriver {
     /// Handles a broker that has exited or whose job was interrupted, and starts a broker that no fault keeps down.
     /// Returns whether the broker's process has changed.
     fn supervise(&mut self, cluster: &mut Cluster, node: usize) -> bool {
-        let (now_ms, before) = (cluster.now_ms(), self.processes[node]);
+        let now_ms = cluster.now_ms();
+        let before = self.processes[node];
         let has_exited = cluster.has_stopped(node) || matches!(cluster.start_result(node), Some(Err(_)));
         if matches!(cluster.start_result(node), Some(Err(error)) if error.ends_with("upgrade this node")) {
             self.reinstalls[node] = Some(false);
@@ -303,7 +304,8 @@ impl FaultDriver {
                 _ => CrashMode::Process,
             };
             let history = cluster.disk(node).history();
-            let (mut replay, operations) = (history.replay(), history.ops().len());
+            let mut replay = history.replay();
+            let operations = history.ops().len();
             let completed = 1 + self.rng.below(operations as u64 - 1);
             (0..completed).for_each(|_| _ = replay.step());
             cluster.trace().note(format_args!(
@@ -369,9 +371,11 @@ impl FaultDriver {
         let nodes = self.processes.len();
         self.hosts = cluster.network().host_count();
         cluster.network().heal_links();
-        let (mut timings, mut paused) = (vec![DiskTiming::default(); nodes], vec![false; nodes]);
+        let mut timings = vec![DiskTiming::default(); nodes];
+        let mut paused = vec![false; nodes];
         for node in 0..nodes {
-            let (machine, disk) = (cluster.machine(node), cluster.disk(node));
+            let machine = cluster.machine(node);
+            let disk = cluster.disk(node);
             machine.set_clock_jump(0);
             machine.network().lookup_delay = Duration::ZERO;
             machine.network().dns_overrides.clear();

@@ -113,7 +113,9 @@ impl Machine {
         network: Arc<Network>,
         inbox: Arc<Inbox>,
     ) -> Self {
-        let (state, faults, host) = (Mutex::default(), Mutex::default(), network.add_host(name));
+        let state = Mutex::default();
+        let faults = Mutex::default();
+        let host = network.add_host(name);
         let name = name.to_owned();
         Machine(Arc::new(Inner { name, host, wall_offset_ms, monotonic_offset_ms, state, faults, network, inbox }))
     }

@@ -267,7 +267,8 @@ impl State {
             // The minimum of three samples makes most packets fast and a few slow.
             _ => 1 + (0..3).map(|_| self.rng.below(self.max_latency_ms)).min().unwrap_or(0),
         };
-        let (outgoing, due_ms) = (&mut self.sockets[id].outgoing, elapsed_ms() + latency_ms);
+        let outgoing = &mut self.sockets[id].outgoing;
+        let due_ms = elapsed_ms() + latency_ms;
         outgoing.push_back((due_ms, packet));
         if outgoing.len() == 1 {
             self.events.push(Reverse((due_ms, id)));
@@ -331,7 +332,8 @@ impl State {
 
     fn close(&mut self, id: SocketId) {
         let socket = &mut self.sockets[id];
-        let (phase, resets) = (std::mem::take(&mut socket.phase), socket.resets_on_close);
+        let phase = std::mem::take(&mut socket.phase);
+        let resets = socket.resets_on_close;
         if phase == Phase::Closed {
             return;
         }

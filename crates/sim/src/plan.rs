@@ -497,7 +497,8 @@ impl Plan {
             }
             let kind = *rng.pick(&kinds);
             // The nodes that one fault hits fail at the same time or in quick succession, and recover independently.
-            let (spread_ms, max_ms) = (*rng.pick(&[1, 1, 20, 1_000]), *rng.pick(&[300, 3_000, 3_000, 10_000]));
+            let spread_ms = *rng.pick(&[1, 1, 20, 1_000]);
+            let max_ms = *rng.pick(&[300, 3_000, 3_000, 10_000]);
             for fault in self.faults(kind, rng) {
                 let at_ms = at_ms + rng.below(spread_ms);
                 let is_long = at_ms + LONGEST_TIMEOUT_MS < self.duration_ms && rng.one_in(3);
@@ -518,7 +519,8 @@ impl Plan {
     fn faults(&self, kind: FaultKind, rng: &mut Rng) -> Vec<Fault> {
         let node = rng.below(self.nodes as u64) as usize;
         let count = *rng.pick(&[1, 1, 2, self.nodes.div_ceil(2), self.nodes]);
-        let (some, others) = (subset(rng, self.nodes, count), (0..self.nodes).filter(move |other| *other != node));
+        let some = subset(rng, self.nodes, count);
+        let others = (0..self.nodes).filter(move |other| *other != node);
         let both_ways = |other| [(node, other), (other, node)];
         let each = |fault: &mut dyn FnMut(usize) -> Fault| some.iter().copied().map(fault).collect();
         let down = |node, outage| Fault::Down { node, outage, damage: None };
@@ -571,7 +573,8 @@ impl Plan {
                     DiskCall::Entry,
                 ]);
                 let path = *rng.pick(&["", "", "audited", "compacted", "__meta", "checkpoint", "snapshot", "index"]);
-                let (is_rare, times) = (rng.one_in(2), *rng.pick(&[1, u64::MAX]));
+                let is_rare = rng.one_in(2);
+                let times = *rng.pick(&[1, u64::MAX]);
                 let (call, path) = if is_rare { *rng.pick(&RARE_CALLS) } else { (call, path) };
                 let after = if is_rare { 0 } else { rng.below(20) >> rng.below(4) };
                 let failure = if call == DiskCall::Write && rng.one_in(2) { Failure::NoSpace } else { Failure::Eio };

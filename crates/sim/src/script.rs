@@ -158,7 +158,8 @@ where
     (0..cluster.size()).for_each(|node| cluster.boot(node));
     let brokers = Brokers::default();
     let result = Rc::new(RefCell::new(None));
-    let (script, slot) = (script(brokers.clone()), result.clone());
+    let script = script(brokers.clone());
+    let slot = result.clone();
     cluster.add_client(SCRIPT.to_owned(), async move {
         let value = script.await;
         *slot.borrow_mut() = Some(value);

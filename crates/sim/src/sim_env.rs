@@ -113,7 +113,9 @@ impl SimTasks {
             0 => 50,
             n => 1 + n / 16,
         };
-        let (timing, machine, disk) = (self.machine.disk_timing(), self.machine.clone(), self.disk.clone());
+        let timing = self.machine.disk_timing();
+        let machine = self.machine.clone();
+        let disk = self.disk.clone();
         let delay_ms = latency_ms + timing.delay_ms + timing.stalled_until_ms.saturating_sub(elapsed_ms());
         let run = async move {
             let _thread = thread;

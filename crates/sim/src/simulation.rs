@@ -90,7 +90,8 @@ pub fn run(plan: &Plan) -> SimulationResult {
         let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
         Err(format!("panic: {}", message.unwrap_or_default()))
     });
-    let (cluster, history) = (&simulation.cluster, simulation.run.history.lock());
+    let cluster = &simulation.cluster;
+    let history = simulation.run.history.lock();
     if let Some(error) = result.err().filter(|_| !cluster.trace().has_violations()) {
         cluster.trace().report_violation(error);
     }
@@ -150,7 +151,8 @@ impl Simulation<'_> {
         self.run_drill()?;
         if self.plan.finale == Some(Finale::Rollback) {
             // The node returns only when the other nodes have a controller and have committed entries without it.
-            let (node, outage) = (self.plan.bad_nodes[0], Outage::Crash(CrashMode::KeepNone));
+            let node = self.plan.bad_nodes[0];
+            let outage = Outage::Crash(CrashMode::KeepNone);
             self.set_faults(vec![Fault::Down { node, outage, damage: Some(Damage::Rollback) }])?;
             self.run_client("L2: a healthy majority does not serve", "probe", probe)?;
             self.set_faults(Vec::new())?;
@@ -254,7 +256,8 @@ impl Simulation<'_> {
         let clients: Vec<_> = self.cluster.running_clients().collect();
         let starts: Vec<_> = (0..self.plan.nodes).map(|node| self.cluster.start_result(node)).collect();
         let image = self.cluster.checker().lock().newest_image().unwrap_or_default();
-        let (fenced, partitions) = (fenced_brokers(&image).collect::<Vec<_>>(), unhealthy_partitions(&image));
+        let fenced = fenced_brokers(&image).collect::<Vec<_>>();
+        let partitions = unhealthy_partitions(&image);
         format!("running clients: {clients:?}\nbrokers: {starts:?}\nfenced: {fenced:?}\n{}", partitions.join("\n"))
     }
 

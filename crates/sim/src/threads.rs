@@ -68,7 +68,8 @@ impl Threaded {
     pub async fn occupy_client_threads(&self) -> Vec<mpsc::SyncSender<()>> {
         let mut guards = Vec::new();
         for thread in 0..=WORKERS {
-            let ((entered, has_entered), (release, released)) = (oneshot::channel(), mpsc::sync_channel(0));
+            let (entered, has_entered) = oneshot::channel();
+            let (release, released) = mpsc::sync_channel(0);
             let block = Box::pin(async move {
                 _ = entered.send(());
                 _ = released.recv();

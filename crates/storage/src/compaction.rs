@@ -417,7 +417,8 @@ impl Compaction {
     ) -> Result<Option<CleanedSegment>, CompactionError> {
         let base_offset = group[0].0.base_offset;
         let mut output = SegmentWriter::create(&self.shared, base_offset)?;
-        let (mut changed, mut removed_markers) = (group.len() > 1, Vec::new());
+        let mut changed = group.len() > 1;
+        let mut removed_markers = Vec::new();
         for (segment, upper) in group {
             _ = self.each_batch(segment, *upper, should_continue, |header, batch| {
                 let is_compactable = header.last_offset() < state.end;
@@ -456,7 +457,8 @@ impl Compaction {
         batch: &[u8],
         state: &CompactionState,
     ) -> Result<BatchRetention, RecordsError> {
-        let (body, horizon_ms) = (&batch[HEADER_LEN..], self.now_ms.saturating_add(self.options.delete_retention_ms));
+        let body = &batch[HEADER_LEN..];
+        let horizon_ms = self.now_ms.saturating_add(self.options.delete_retention_ms);
         if header.is_control() {
             if state.removed_markers.contains(&header.base_offset) {
                 return Ok(BatchRetention::Nothing);

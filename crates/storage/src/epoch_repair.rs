@@ -36,7 +36,8 @@ impl Shared {
     /// Repairs the leader epoch of the batch that starts at `offset` in an open log, if it is provably corrupt. Returns
     /// whether the batch was repaired.
     pub fn repair_epoch(&self, offset: Offset) -> io::Result<bool> {
-        let (segments, corrupt_ranges) = (self.segments.load_full(), self.corrupt_ranges.load());
+        let segments = self.segments.load_full();
+        let corrupt_ranges = self.corrupt_ranges.load();
         let first = segments.partition_point(|segment| segment.base_offset < offset).saturating_sub(1);
         let scans = segments[first..]
             .iter()
@@ -112,7 +113,9 @@ fn find_corrupt_epoch(
     max_epoch: LeaderEpoch,
 ) -> io::Result<Option<CorruptEpoch>> {
     let Some(epoch) = epochs.at(offset) else { return Ok(None) };
-    let (mut before, mut suspect, mut after) = (None, None, None);
+    let mut before = None;
+    let mut suspect = None;
+    let mut after = None;
     'segments: for scan in scans {
         let mut scan = scan?;
         loop {
@@ -154,7 +157,8 @@ impl CorruptEpoch {
     fn repair(self, shared: &Shared) -> io::Result<()> {
         let CorruptEpoch { file, position, header, epoch } = self;
         file.write_all_at(&[&epoch.to_be_bytes()], position + LEADER_EPOCH_POSITION)?;
-        let (offset, found) = (header.base_offset, header.partition_leader_epoch);
+        let offset = header.base_offset;
+        let found = header.partition_leader_epoch;
         warn!(dir = %shared.dir.display(), %offset, %found, %epoch, "repaired a corrupt leader epoch in a record batch header");
         Ok(())
     }

@@ -46,7 +46,8 @@ pub(crate) fn check_batches(
         if crc_of(batch) != header.crc {
             return Err(AppendError::Corrupt { position });
         }
-        let (base_offset, epoch) = (header.base_offset, header.partition_leader_epoch);
+        let base_offset = header.base_offset;
+        let epoch = header.partition_leader_epoch;
         if base_offset < end {
             return Err(AppendError::Overlap { base_offset, end });
         }

@@ -62,7 +62,8 @@ impl Listing {
             Err(error) => return Err(OpenError::Io { path: shared.dir.clone(), error }),
         };
         let mut listing = Listing::default();
-        let (mut leftovers, mut swaps) = (Vec::new(), Vec::new());
+        let mut leftovers = Vec::new();
+        let mut swaps = Vec::new();
         for entry in entries.into_iter().filter(|entry| !entry.is_dir) {
             let offset = |suffix| names::parse_offset(&entry.name, suffix).filter(|&offset| offset <= Self::MAX_OFFSET);
             if let Some(base_offset) = offset(".log.begin") {

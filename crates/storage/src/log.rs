@@ -154,7 +154,9 @@ impl Log {
 
     /// Asserts the order of the log's offsets. Call this after changing one of them.
     pub(crate) fn assert_invariants(&self) {
-        let (start, synced, end) = (self.shared.log_start(), self.synced_offset, self.shared.end());
+        let start = self.shared.log_start();
+        let synced = self.synced_offset;
+        let end = self.shared.end();
         assert!(
             self.failed || (start <= end && synced <= end),
             "the log start offset {start} or the synced offset {synced} exceeds the log end offset {end} in {}",
@@ -271,7 +273,8 @@ impl Log {
         if size > self.options.segment_limit() && size > self.options.oversized_batch_bytes.into() {
             return Err(AppendError::LargerThanSegment { size, segment_bytes: self.options.segment_limit() });
         }
-        let (epoch, latest) = (header.partition_leader_epoch, self.epochs.latest());
+        let epoch = header.partition_leader_epoch;
+        let latest = self.epochs.latest();
         if epoch >= 0 && epoch < latest {
             return Err(AppendError::StaleLeaderEpoch { epoch, latest });
         }
@@ -485,7 +488,8 @@ impl Log {
     }
 
     pub(crate) fn write_sealed(&mut self, base_offset: Offset, log_size: u64, indexes: &Indexes) -> io::Result<()> {
-        let (offsets, times) = (indexes.encode_offsets(), indexes.encode_times());
+        let offsets = indexes.encode_offsets();
+        let times = indexes.encode_times();
         let summary = Summary::new(indexes, log_size, &offsets, &times);
         self.shared.with_summaries(|all| all.insert(base_offset, summary))?;
         let dir = &self.shared.dir;

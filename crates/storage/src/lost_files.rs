@@ -58,7 +58,8 @@ pub(crate) fn prepare_replica(
 
 /// Returns whether an offset gap after the closed segment at index `at` would be a loss, and not due to compaction.
 pub(crate) fn may_be_truncated(listing: &Listing, at: usize, summaries: &Summaries, is_compacted: bool) -> bool {
-    let (segment_file, next_offset) = (listing.segments[at], listing.segments[at + 1].base_offset);
+    let segment_file = listing.segments[at];
+    let next_offset = listing.segments[at + 1].base_offset;
     // Closing a segment writes a producer snapshot, which is flushed before compaction can leave a gap there.
     let is_unflushed = listing.snapshots.last().is_none_or(|snapshot| *snapshot < next_offset);
     match summaries.get(&segment_file.base_offset) {
@@ -95,7 +96,8 @@ impl Recoverer<'_> {
     /// Adds the segments that were lost together with their index files to the listing's lost segments.
     fn list_lost_segments(&mut self, summaries: &Summaries) {
         let Listing { segments, lost, .. } = &mut self.listing;
-        let (start, first) = (self.checkpointed.log_start_offset, segments[0].base_offset);
+        let start = self.checkpointed.log_start_offset;
+        let first = segments[0].base_offset;
         // Retention removes summaries after their segments, so a summary below the first segment proves nothing.
         let summarized = summaries.range(first..).map(|(base_offset, _)| *base_offset);
         lost.extend(summarized.filter(|base| segments.binary_search_by_key(base, |file| file.base_offset).is_err()));
@@ -110,7 +112,8 @@ impl Recoverer<'_> {
     /// the next segment. The rest of a batch that was cut is ignored, and the repair overwrites it.
     fn check_segment_end(&mut self, at: usize) -> Result<(), OpenError> {
         let segment_file = self.listing.segments[at];
-        let (segment, to_offset) = (segment_file.base_offset, self.listing.segments[at + 1].base_offset);
+        let segment = segment_file.base_offset;
+        let to_offset = self.listing.segments[at + 1].base_offset;
         let (file, path) = self.open(segment_file)?;
         let mut scan = Scan::new(file, segment_file.len, segment, to_offset, Offset::MAX, &self.corrupt_ranges);
         let position = loop {

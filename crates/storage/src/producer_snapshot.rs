@@ -165,8 +165,11 @@ fn load_entry(snapshot: &mut Snapshot, entry: &[u8], seen: &mut Option<i64>) -> 
     let producer_id = take(8);
     let epoch = take(2) as i16;
     let last_sequence = take(4) as i32;
-    let (last_offset, offset_delta, timestamp) = (Offset(take(8)), take(4) as i32, take(8));
-    let (coordinator_epoch, current_txn_first_offset) = (take(4) as i32, Offset(take(8)));
+    let last_offset = Offset(take(8));
+    let offset_delta = take(4) as i32;
+    let timestamp = take(8);
+    let coordinator_epoch = take(4) as i32;
+    let current_txn_first_offset = Offset(take(8));
     if producer_id == PRIVATE_PRODUCER_ID {
         return load_private_entry(snapshot, epoch, last_offset, Offset(timestamp));
     }

@@ -91,7 +91,8 @@ impl LogReader {
         let Some(at) = segments.partition_point(|segment| segment.base_offset <= from).checked_sub(1) else {
             return false;
         };
-        let (segment, is_active) = (&segments[at], at + 1 == segments.len());
+        let segment = &segments[at];
+        let is_active = at + 1 == segments.len();
         let start = (from == segment.base_offset).then_some(0);
         let Some(position) = start.or_else(|| segment.hint(from)).or_else(|| segment.indexed_position(from)) else {
             return true;
@@ -122,7 +123,8 @@ impl LogReader {
         let mut attempts_left = 3;
         loop {
             attempts_left -= 1;
-            let (log_start_offset, log_end_offset) = (self.shared.log_start(), self.shared.end());
+            let log_start_offset = self.shared.log_start();
+            let log_end_offset = self.shared.end();
             if from < log_start_offset || from > log_end_offset {
                 return Err(ReadError::OutOfRange { offset: from, log_start_offset, log_end_offset });
             }

@@ -168,7 +168,8 @@ fn check_topic_id(
     options: &LogOptions,
     listing: &Listing,
 ) -> Result<bool, OpenError> {
-    let (disk, dir) = (shared.files.disk(), &shared.dir);
+    let disk = shared.files.disk();
+    let dir = &shared.dir;
     let found = match partition_metadata::read(disk, dir) {
         Err(error @ OpenError::Io { .. }) => return Err(error),
         read => read.ok().flatten(),
@@ -424,7 +425,8 @@ impl Recoverer<'_> {
     /// Creates an empty file for each lost segment, so that its records can be restored from another replica. If no
     /// earlier segment exists and the log is the only copy, it starts after the lost segment instead.
     pub fn handle_lost_segments(&mut self) -> Result<(), OpenError> {
-        let (lost, known_count) = (std::mem::take(&mut self.listing.lost), self.corrupt_ranges.len());
+        let lost = std::mem::take(&mut self.listing.lost);
+        let known_count = self.corrupt_ranges.len();
         for &base_offset in lost.iter().rev() {
             let at = self.listing.segments.partition_point(|file| file.base_offset < base_offset);
             let end = self.listing.segments.get(at).map_or(self.durable_offset, |next| next.base_offset);
@@ -443,7 +445,8 @@ impl Recoverer<'_> {
                 });
             }
         }
-        let (disk, dir) = (self.disk(), &self.shared.dir);
+        let disk = self.disk();
+        let dir = &self.shared.dir;
         let missing: Vec<_> = self.corrupt_ranges[known_count..].iter().map(CorruptRange::file_name).collect();
         // A lost segment is handled in three steps: record its offsets as missing, create an empty segment file, and
         // delete its leftover index files. In any other order, a crash could leave an empty file that looks like a

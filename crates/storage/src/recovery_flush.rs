@@ -26,7 +26,8 @@ pub(crate) fn make_durable(
     if full_walk {
         sync_segments(recoverer, walk)?;
     }
-    let (disk, dir) = (recoverer.shared.files.disk(), &recoverer.shared.dir);
+    let disk = recoverer.shared.files.disk();
+    let dir = &recoverer.shared.dir;
     let io = OpenError::io;
     if checkpointed_epochs != Some(&walk.epochs) && (checkpointed_epochs.is_some() || !walk.epochs.entries().is_empty())
     {
@@ -42,7 +43,8 @@ pub(crate) fn make_durable(
 /// The bytes above the recovery point are rewritten before the fsync. A failed fsync marks unwritten pages as clean, so
 /// a later fsync would skip them (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020).
 fn sync_segments(recoverer: &Recoverer<'_>, walk: &Walk) -> Result<(), OpenError> {
-    let (disk, dir) = (recoverer.shared.files.disk(), &recoverer.shared.dir);
+    let disk = recoverer.shared.files.disk();
+    let dir = &recoverer.shared.dir;
     if recoverer.last_shutdown == LastShutdown::Clean {
         return Ok(());
     }
@@ -67,14 +69,17 @@ fn sync_segments(recoverer: &Recoverer<'_>, walk: &Walk) -> Result<(), OpenError
 /// Rewrites the index files of each closed segment that recovery scanned, if they are missing or their recorded lengths
 /// and checksums do not match the indexes rebuilt from the log.
 fn write_indexes(recoverer: &Recoverer<'_>, walk: &Walk) -> Result<(), OpenError> {
-    let (shared, listing) = (recoverer.shared, &recoverer.listing);
-    let (disk, dir) = (shared.files.disk(), &shared.dir);
+    let shared = recoverer.shared;
+    let listing = &recoverer.listing;
+    let disk = shared.files.disk();
+    let dir = &shared.dir;
     let io = OpenError::io;
     let closed = listing.segments.len() - usize::from(walk.appendable);
     let mut changed = recoverer.report.truncated_at.is_some();
     for (at, indexes) in (walk.first..closed).zip(&walk.indexes) {
         let segment_file = listing.segments[at];
-        let (offsets, times) = (indexes.encode_offsets(), indexes.encode_times());
+        let offsets = indexes.encode_offsets();
+        let times = indexes.encode_times();
         let summary = Summary::new(indexes, segment_file.len, &offsets, &times);
         let stored_summary = shared.summary(segment_file.base_offset, segment_file.len).map_err(io(dir))?;
         let files_exist = listing.offset_indexes.contains(&segment_file.base_offset)

@@ -60,7 +60,8 @@ impl Log {
             from_offset: last.next_offset(),
             ..*range
         };
-        let (lacks_bytes, lacks_offsets) = (!rest.is_missing(), rest.from_offset < rest.to_offset);
+        let lacks_bytes = !rest.is_missing();
+        let lacks_offsets = rest.from_offset < rest.to_offset;
         let (fits, is_complete) = match range.is_missing() {
             true => {
                 let first = range.from_offset.max(self.shared.log_start());

@@ -80,7 +80,8 @@ impl Log {
 
     /// Commits the replacement by renaming the `.cleaned` file to `.swap`. This step can fail if the disk is full.
     fn commit(&mut self, replaced: &[Arc<Segment>], dir: &dyn Dir) -> io::Result<()> {
-        let (disk, path) = (self.shared.files.disk(), |name: String| self.shared.dir.join(name));
+        let disk = self.shared.files.disk();
+        let path = |name: String| self.shared.dir.join(name);
         // The old indexes and their recorded checksums are deleted first, because they would appear valid for a new
         // segment of the same size.
         let indexes: Vec<PathBuf> = replaced.iter().flat_map(|old| names::indexes(old.base_offset)).map(path).collect();

@@ -73,7 +73,8 @@ impl Log {
         let shared = self.shared.clone();
         // The steps that can fail on a full disk or at the open file limit run before any existing file changes.
         shared.with_summaries(|_| ())?;
-        let (dir, old) = (shared.files.disk().open_dir(&shared.dir)?, log_file_names(&shared)?);
+        let dir = shared.files.disk().open_dir(&shared.dir)?;
+        let old = log_file_names(&shared)?;
         let file = shared.files.disk().open(&begin_path(&shared, offset), OpenMode::CreateNew)?;
         let segment = Segment::new(offset, 0, now_ms);
         {

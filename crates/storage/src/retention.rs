@@ -66,7 +66,8 @@ impl Log {
 
     /// Returns the number of segments that are eligible for deletion by [`Log::delete_below_start`].
     pub fn segments_below_start(&self) -> usize {
-        let (segments, start) = (self.shared.segments.load(), self.shared.log_start());
+        let segments = self.shared.segments.load();
+        let start = self.shared.log_start();
         if start == self.shared.end() && segments.last().is_some_and(|last| last.size() > 0) {
             return segments.len();
         }
@@ -81,7 +82,8 @@ impl Log {
     /// Returns [`ChangeError::Io`] if a segment's maximum timestamp cannot be read.
     pub fn start_after_retention(&self, now_ms: i64, high_watermark: Offset) -> Result<Offset, ChangeError> {
         let count = self.deletable_count(now_ms, high_watermark)?;
-        let (segments, start) = (self.shared.segments.load(), self.shared.log_start());
+        let segments = self.shared.segments.load();
+        let start = self.shared.log_start();
         let Some(last_expired) = segments[..count].last().map(|segment| segment.base_offset) else { return Ok(start) };
         let is_corrupt = self.corrupt_ranges().iter().any(|range| range.segment == last_expired);
         let first_kept = segments.get(count - usize::from(is_corrupt));
@@ -234,7 +236,8 @@ impl Log {
     /// Durably deletes the index files of `segments`. This must precede deleting the log files, because recovery treats
     /// an index without a log file as a lost segment.
     fn remove_indexes(&mut self, segments: &[Arc<Segment>], dir_handle: &dyn Dir) -> io::Result<()> {
-        let (disk, dir) = (self.shared.files.disk(), &self.shared.dir);
+        let disk = self.shared.files.disk();
+        let dir = &self.shared.dir;
         for segment in segments {
             let indexes = names::indexes(segment.base_offset).map(|name| dir.join(name));
             self.unsynced.cancel(&indexes, &self.shared);

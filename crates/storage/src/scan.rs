@@ -370,7 +370,8 @@ impl Window {
             Err(error) if self.tolerates_unreadable && is_unreadable(&error) => error,
             other => return other,
         };
-        let (mut at, mut any_page_read) = (0, false);
+        let mut at = 0;
+        let mut any_page_read = false;
         while at < len {
             let end = len.min(at + PAGE_BYTES - (position as usize + at) % PAGE_BYTES);
             let page = &mut self.buf[at..end];

@@ -275,7 +275,8 @@ impl Shared {
     /// `is_unreadable` is set, all CRCs are verified up to the unreadable page, and every batch that overlaps that page
     /// is marked as corrupt.
     pub fn detect_corruption(&self, segment: &Arc<Segment>, offset: Offset, is_unreadable: bool) -> io::Result<()> {
-        let (size, upper) = (segment.size(), self.upper_bound(segment.base_offset).unwrap_or_else(|| self.end()));
+        let size = segment.size();
+        let upper = self.upper_bound(segment.base_offset).unwrap_or_else(|| self.end());
         let corrupt_ranges = self.corrupt_ranges.load();
         let verify_from = if is_unreadable { Offset::MIN } else { offset };
         let mut scan = Scan::new(segment.file(self)?, size, segment.base_offset, upper, verify_from, &corrupt_ranges);

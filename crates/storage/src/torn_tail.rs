@@ -28,7 +28,8 @@ pub(crate) fn truncate(recoverer: &mut Recoverer<'_>, torn: TornTail, end: Offse
     let later: Vec<SegmentFile> = recoverer.listing.segments.split_off(torn.segment + 1);
     let segment_file = recoverer.listing.segments[torn.segment];
     let (file, path) = recoverer.open(segment_file)?;
-    let (disk, dir) = (recoverer.shared.files.disk(), &recoverer.shared.dir);
+    let disk = recoverer.shared.files.disk();
+    let dir = &recoverer.shared.dir;
     let has_valid_batches = torn.has_valid_batches || contains_valid_batch(recoverer, &later)?;
     let mut saved_files = Vec::new();
     if has_valid_batches && torn.position < segment_file.len {

@@ -202,7 +202,8 @@ impl Log {
         let ranges = self.corrupt_ranges();
         let deleted = ranges.iter().map(|range| range.to_offset).filter(|end| *end <= self.log_start_offset());
         let from = deleted.fold(unread.replay_from, Offset::max);
-        let (mut replayed, mut entries) = (ProducerStates::new(0), Vec::new());
+        let mut replayed = ProducerStates::new(0);
+        let mut entries = Vec::new();
         let segments = self.shared.segments.load_full();
         for segment in segments.iter().filter(|segment| self.offsets_of(segment.base_offset).end > from) {
             self.replay_segment(segment, from, &mut replayed, &mut entries)?;

@@ -52,7 +52,8 @@ impl Log {
     ///
     /// Returns any I/O error from reading the segment or its indexes.
     pub fn end_after_truncation(&self, offset: Offset) -> io::Result<Offset> {
-        let (start, end) = (self.shared.log_start(), self.shared.end());
+        let start = self.shared.log_start();
+        let end = self.shared.end();
         match start < offset && offset < end {
             true => Ok(self.truncation_point(offset)?.end.max(start)),
             false => Ok(offset.clamp(start, end)),
@@ -98,13 +99,15 @@ impl Log {
         // Flushing first ensures that no earlier flush job writes an outdated index, snapshot or checkpoint file after
         // the truncation.
         self.flush_and_revoke()?;
-        let (shared, point) = (self.shared.clone(), self.truncation_point(offset)?);
+        let shared = self.shared.clone();
+        let point = self.truncation_point(offset)?;
         let segments = shared.segments.load_full();
         let last = &segments[point.segment];
         if point.end <= shared.log_start() {
             return self.reset_to(shared.log_start(), last.created_ms);
         }
-        let (disk, dir) = (shared.files.disk(), shared.files.disk().open_dir(&shared.dir)?);
+        let disk = shared.files.disk();
+        let dir = shared.files.disk().open_dir(&shared.dir)?;
         // The producer snapshots are listed from disk, because a truncation that failed on a full disk may have left
         // one that is missing from the in-memory list.
         self.snapshots =
@@ -159,7 +162,8 @@ impl Log {
 
     /// Returns the truncation point for `offset`, assuming that the segment at index `segment` becomes the last one.
     fn truncation_point_in(&self, segment: usize, offset: Offset) -> io::Result<TruncationPoint> {
-        let (segments, corrupt_ranges) = (self.shared.segments.load(), self.shared.corrupt_ranges.load());
+        let segments = self.shared.segments.load();
+        let corrupt_ranges = self.shared.corrupt_ranges.load();
         let last = &segments[segment];
         // The scan starts before `offset`, because it must find the last batch that survives the truncation. The end of
         // that batch is the new log end offset.
@@ -194,7 +198,8 @@ impl Log {
         dir_handle: &dyn Dir,
         saves_segments: bool,
     ) -> io::Result<()> {
-        let (disk, dir) = (self.shared.files.disk(), &self.shared.dir);
+        let disk = self.shared.files.disk();
+        let dir = &self.shared.dir;
         self.shared.bump_generation();
         // Producer snapshots beyond the new log end offset are deleted first, because recovery would otherwise expect
         // the truncated records to exist.
@@ -248,7 +253,8 @@ impl Log {
     fn rebuild_state(&self, point: &TruncationPoint) -> io::Result<(ProducerStates, EpochCache)> {
         let disk = self.shared.files.disk();
         let expiration_ms = self.options.producer_id_expiration_ms;
-        let (mut producers, mut replay_from) = (ProducerStates::new(expiration_ms), Offset(0));
+        let mut producers = ProducerStates::new(expiration_ms);
+        let mut replay_from = Offset(0);
         let segments = self.shared.segments.load();
         // The batches that followed a snapshot below the first segment were deleted, so that snapshot is outdated.
         let usable = segments.first().map_or(Offset(0), |first| first.base_offset)..=point.end;

@@ -127,10 +127,12 @@ impl Connector {
         let config = current().0.config.clone();
         let stream = TlsConnector::from(config).connect(name.clone(), stream).await?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-        let (mut verifier, mut valid_until_s) = (Weak::new(), 0);
+        let mut verifier = Weak::new();
+        let mut valid_until_s = 0;
         let recheck = move || {
             let (connector, now_ms) = current();
-            let (newest, now_s) = (Arc::downgrade(&connector.server_verifier), now_ms / 1_000);
+            let newest = Arc::downgrade(&connector.server_verifier);
+            let now_s = now_ms / 1_000;
             if let Some((leaf, intermediates)) =
                 chain.split_first().filter(|_| !verifier.ptr_eq(&newest) || now_s > valid_until_s)
             {

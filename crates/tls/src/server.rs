@@ -246,7 +246,8 @@ impl TlsServer {
         else {
             return Ok(());
         };
-        let (verifier, now_s) = (Arc::downgrade(client_verifier), now_ms / 1_000);
+        let verifier = Arc::downgrade(client_verifier);
+        let now_s = now_ms / 1_000;
         if !chain.verifier.ptr_eq(&verifier) || now_s > chain.valid_until_s {
             let now = UnixTime::since_unix_epoch(Duration::from_secs(now_s.unsigned_abs()));
             client_verifier.verify_client_cert(leaf, intermediates, now).map_err(HandshakeError::Revoked)?;

@@ -128,7 +128,8 @@ fn read(store: &Store, bytes: &[u8]) -> Result<StoreEntries, StoreError> {
 
 fn read_pem(text: &str, key_password: Option<&str>) -> Result<StoreEntries, StoreError> {
     let mut key = None;
-    let (mut certificates, mut revocation_lists) = (Vec::new(), Vec::new());
+    let mut certificates = Vec::new();
+    let mut revocation_lists = Vec::new();
     for pem::Section { label, der } in pem::sections(text).ok_or(StoreError::Malformed)? {
         match label {
             "CERTIFICATE" | "X509 CERTIFICATE" => certificates.push(CertificateDer::from(der)),

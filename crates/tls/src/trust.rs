@@ -80,7 +80,8 @@ impl TrustedCertificates {
     }
 
     fn from_roots(roots: RootCertStore) -> Self {
-        let (subjects, revoked) = (roots.subjects(), BTreeSet::new());
+        let subjects = roots.subjects();
+        let revoked = BTreeSet::new();
         TrustedCertificates {
             roots: Arc::new(roots),
             authorities: Vec::new(),

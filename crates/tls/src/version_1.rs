@@ -30,7 +30,8 @@ impl<'a> V1Certificate<'a> {
         now: UnixTime,
         algorithms: &WebPkiSupportedAlgorithms,
     ) -> Result<(), Error> {
-        let (validity, now_s) = (self.0.validity(), i64::try_from(now.as_secs()).unwrap_or(i64::MAX));
+        let validity = self.0.validity();
+        let now_s = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         if now_s < validity.not_before.timestamp() {
             return Err(CertificateError::NotValidYet.into());
         }

@@ -55,7 +55,8 @@ fn page_with_blocks(path: &str, blocks: &[(String, String)]) -> Result<Page, Fai
 
 /// Replaces the text between `<!-- NAME: begin -->` and `<!-- NAME: end -->`. Returns `None` if a marker is missing.
 fn replace_block(page: &str, name: &str, block: &str) -> Option<String> {
-    let (begin, end) = (format!("<!-- {name}: begin -->"), format!("<!-- {name}: end -->"));
+    let begin = format!("<!-- {name}: begin -->");
+    let end = format!("<!-- {name}: end -->");
     let (before, rest) = page.split_once(&begin)?;
     let (_, after) = rest.split_once(&end)?;
     Some(format!("{before}{begin}\n\n{}\n\n{end}{after}", block.trim_end()))

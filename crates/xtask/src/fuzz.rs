@@ -44,7 +44,8 @@ pub struct Options {
 /// Fails if a target is unknown, the build fails, or a target crashes, hangs or exceeds its memory limit. The
 /// target's log file names the failing input.
 pub fn run(options: &Options) -> Result<(), Failed> {
-    let (seconds, selected) = (options.seconds, &options.targets);
+    let seconds = options.seconds;
+    let selected = &options.targets;
     let table = root().join(TARGETS_FILE);
     let text = fs::read_to_string(&table).map_err(|e| Failed(format!("cannot read {}: {e}", table.display())))?;
     let all = targets(&text);

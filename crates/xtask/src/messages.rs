@@ -81,7 +81,8 @@ pub fn generate() -> Result<(), Failed> {
     };
     let mut files = Vec::new();
     for api in APIS.split_whitespace() {
-        let (request, mut response) = (load(&format!("{api}Request"))?, load(&format!("{api}Response"))?);
+        let request = load(&format!("{api}Request"))?;
+        let mut response = load(&format!("{api}Response"))?;
         // Only the schema of the request says whether the latest version is unstable.
         response.valid_versions = request.valid_versions;
         files.push((render::snake_case(api), vec![request, response]));

@@ -15,7 +15,9 @@ const INTERPRETERS: [&str; 2] = ["python3", "/usr/bin/python3"];
 /// created from the current contents of the `requirements` file.
 pub fn environment(name: &str, requirements: &Path) -> Result<PathBuf, Failed> {
     let dir = target_dir().join(name);
-    let (bin, stamp, pins) = (dir.join("bin"), dir.join("requirements.txt"), read(requirements)?);
+    let bin = dir.join("bin");
+    let stamp = dir.join("requirements.txt");
+    let pins = read(requirements)?;
     // The interpreter is a symbolic link, which breaks if Python is uninstalled.
     if bin.join("python").exists() && fs::read_to_string(&stamp).is_ok_and(|installed| installed == pins) {
         return Ok(bin);
@@ -33,7 +35,8 @@ pub fn environment(name: &str, requirements: &Path) -> Result<PathBuf, Failed> {
 /// Returns a command that runs `program` from the tests' virtual environment in `tests/`. The tools keep their caches
 /// in the target directory.
 pub fn test_tool(program: &str) -> Result<Command, Failed> {
-    let (tests, caches) = (root().join("tests"), target_dir().join("python-caches"));
+    let tests = root().join("tests");
+    let caches = target_dir().join("python-caches");
     let mut command = Command::new(environment("python", &tests.join("requirements.txt"))?.join(program));
     command.current_dir(tests).env("CARGO_TARGET_DIR", target_dir());
     for (variable, name) in

@@ -62,7 +62,8 @@ impl BackgroundStep {
     fn start(name: &'static str, commands: Vec<Command>) -> Self {
         println!("== {name} (in the background)");
         let thread = thread::spawn(move || {
-            let (start, mut output) = (Instant::now(), Vec::new());
+            let start = Instant::now();
+            let mut output = Vec::new();
             let results = commands.iter().map(|command| run_with_low_priority(command, &mut output));
             let outcome = results.fold(Ok(()), Result::and).into();
             ((name, outcome, start.elapsed()), output)

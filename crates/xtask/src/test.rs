@@ -139,7 +139,8 @@ fn pytest(path: &str, markers: &str, args: &[&str]) -> Result<(), Failed> {
 
 /// Packages the test build of the broker, and installs and runs each package.
 fn packages() -> Result<(), Failed> {
-    let (binary, out) = (Some(system::test_broker()), Some(target_dir().join("test-packages")));
+    let binary = Some(system::test_broker());
+    let out = Some(target_dir().join("test-packages"));
     dist::run(&dist::Options { binary, out, ..dist::Options::default() })
 }
 

@@ -68,8 +68,11 @@ impl Accounts for TestAccounts {
 }
 
 pub(super) fn run(input: &[u8]) {
-    let (mut session, mut accounts, mut now_ms) = (SaslSession::default(), TestAccounts { is_valid: true }, 0);
-    let (mut has_failed, mut authenticated) = (false, None::<(&str, u64)>);
+    let mut session = SaslSession::default();
+    let mut accounts = TestAccounts { is_valid: true };
+    let mut now_ms = 0;
+    let mut has_failed = false;
+    let mut authenticated = None::<(&str, u64)>;
     for (kind, token) in input.split(|byte| *byte == STEP_SEPARATOR).filter_map(<[u8]>::split_first) {
         match kind % 8 {
             kind @ 0..4 => has_failed |= session.begin(Mechanism::ALL[usize::from(kind)], now_ms).is_err(),
@@ -114,7 +117,8 @@ fn logins() -> Vec<Login> {
 }
 
 fn login(mechanism: Mechanism, (mut token, mut client): (Vec<u8>, ClientExchange)) -> Login {
-    let (mut exchange, mut steps) = (ServerExchange::new(mechanism), vec![mechanism as u8, STEP_SEPARATOR]);
+    let mut exchange = ServerExchange::new(mechanism);
+    let mut steps = vec![mechanism as u8, STEP_SEPARATOR];
     loop {
         steps.extend([&[4], &token[..], &[STEP_SEPARATOR]].concat());
         let step = exchange.step(&token, &TestAccounts { is_valid: true }).expect("the password is correct");

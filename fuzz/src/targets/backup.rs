@@ -55,7 +55,8 @@ fn batches(data: &[u8]) {
 }
 
 fn with_valid_crcs(data: &[u8]) -> Vec<u8> {
-    let (mut fixed, mut position) = (data.to_vec(), 0);
+    let mut fixed = data.to_vec();
+    let mut position = 0;
     while let Some(header) = BatchHeader::parse(&fixed[position..])
         && let Some(batch) = header.size().and_then(|size| fixed.get_mut(position..position + size))
     {

@@ -30,7 +30,8 @@ pub(super) fn run(input: &[u8]) {
         2 => [header.repeat(2), summary, frame(2, 1, entries)].concat(),
         _ => [header.repeat(2), frame(3, 1, data)].concat(),
     };
-    let (disk, first) = (SimDisk::new(1), batch(0));
+    let disk = SimDisk::new(1);
+    let first = batch(0);
     disk.set_capacity(1 << 20);
     disk.create_dir_all(Path::new("/data/t-0")).expect("the directory is created");
     replace_file(&disk, Path::new(SEGMENT), &first).expect("the segment is written");

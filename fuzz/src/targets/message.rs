@@ -26,7 +26,8 @@ with_all_messages!(decoders);
 
 pub(super) fn run(input: &[u8]) {
     let ([selector, version], body) = split_control(input);
-    let ((name, decode), version) = (DECODERS[usize::from(selector) % DECODERS.len()], i16::from(version));
+    let (name, decode) = DECODERS[usize::from(selector) % DECODERS.len()];
+    let version = i16::from(version);
     let mut body = Bytes::copy_from_slice(body);
     let Ok(message) = budget::proportional(input.len(), PER_BYTE, FIXED, || decode(&mut body, version)) else { return };
     let encoded = message.to_bytes(version).expect("a decoded message can be encoded");
@@ -37,7 +38,9 @@ pub(super) fn run(input: &[u8]) {
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let seed = |line: &str| -> Option<Vec<u8>> {
         let mut words = line.split(' ');
-        let (name, version, hex) = (words.next()?, words.next()?, words.nth(2).unwrap_or_default());
+        let name = words.next()?;
+        let version = words.next()?;
+        let hex = words.nth(2).unwrap_or_default();
         let selector = DECODERS.iter().position(|(known, _)| *known == name)?;
         let body = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).ok());
         [u8::try_from(selector).ok(), version.parse().ok()].into_iter().chain(body).collect()

@@ -139,7 +139,8 @@ async fn open(
 
 /// Commits one entry and returns its offset.
 async fn commit(log: &LocalLog, records: Vec<Record>) -> Offset {
-    let (epoch, mut image) = (log.leader().epoch, Image::clone(&log.image()));
+    let epoch = log.leader().epoch;
+    let mut image = Image::clone(&log.image());
     let offset = image.offset() + 1;
     image.apply(offset, epoch, &records);
     let proposal = Proposal { epoch, entries: vec![records], image: Arc::new(image) };
@@ -212,7 +213,8 @@ async fn exercise(disk: &SimDisk, shutdown: LastShutdown, recovery_point: Offset
     };
     let ids = ProducerIds { broker_id: 1, next_producer_id: 7_000_000 };
     let offset = commit(&log, vec![Record::ProducerIds(ids), Record::FeatureLevel(FeatureLevel { level: 1 })]).await;
-    let (hash, epoch) = (log.image().hash(), log.leader().epoch);
+    let hash = log.image().hash();
+    let epoch = log.leader().epoch;
     assert_eq!(log.image().offset(), offset);
     log.close().await;
     drop(log);

@@ -103,7 +103,8 @@ fn check_readers_agree(header: &BatchHeader, body: &Bytes) {
             records.try_for_each(|record| {
                 // The streaming reader `walk` must have reported every record that the reader `iterate` returns. The
                 // reverse does not hold for a corrupt body, because `iterate` decompresses the whole body first.
-                let (record, meta) = (record?, walked.get(seen));
+                let record = record?;
+                let meta = walked.get(seen);
                 assert!(
                     meta.is_some_and(|meta| matches_meta(header, &record, meta)),
                     "iterate returned {record:?}, but walk reported {meta:?}"
@@ -213,7 +214,8 @@ fn raw_snappy() -> Vec<u8> {
     let mut batch = batch_of(BatchBuilder::new());
     let body = batch.split_off(HEADER_LEN);
     let run = body.iter().position(|&byte| byte == b'x').expect("one value is a run of x bytes");
-    let (start, rest) = (&body[..=run], &body[run + 100..]);
+    let start = &body[..=run];
+    let rest = &body[run + 100..];
     batch[ATTRIBUTES] |= Compression::Snappy as u8;
     batch.extend_from_slice(&[body.len() as u8 | 0x80, (body.len() >> 7) as u8]);
     batch.extend_from_slice(&[60 << 2, run as u8]);

@@ -132,7 +132,8 @@ fn check_log(
     let (offset, appended) = append(&mut log);
     read_all(&log, false);
     log.close().expect("disk I/O succeeds");
-    let (log_start, end) = (log.log_start_offset(), log.log_end_offset());
+    let log_start = log.log_start_offset();
+    let end = log.log_end_offset();
     drop(log);
     for (shutdown, recovery_point) in
         [(LastShutdown::Clean, end), (LastShutdown::Unclean, end), (LastShutdown::Unclean, Offset(0))]
@@ -151,7 +152,8 @@ fn check_log(
 
 /// Reads the whole log as a consumer would, skipping known corrupt ranges.
 fn read_all(log: &Log, all_checked: bool) {
-    let (reader, end) = (log.reader(), log.log_end_offset());
+    let reader = log.reader();
+    let end = log.log_end_offset();
     let mut from = log.log_start_offset();
     assert!(from <= end && log.synced_offset() <= end);
     let max_reads = 2 * (log.size_bytes() as usize / HEADER_LEN + log.corrupt_ranges().len() + 2);
@@ -180,7 +182,8 @@ fn read_all(log: &Log, all_checked: bool) {
 
 /// Validates the batches returned by a read at `from`, and returns the offset that follows them.
 fn check_batches(bytes: &Bytes, from: Offset, end: Offset, checked: bool) -> Offset {
-    let (mut rest, mut next) = (&bytes[..], None);
+    let mut rest = &bytes[..];
+    let mut next = None;
     while !rest.is_empty() {
         let header = BatchHeader::parse(rest).expect("reads return complete batches");
         let size = header.size().filter(|size| *size <= rest.len()).expect("reads return complete batches");
@@ -196,7 +199,8 @@ fn check_batches(bytes: &Bytes, from: Offset, end: Offset, checked: bool) -> Off
 }
 
 fn check_lookups(log: &Log) {
-    let (reader, range) = (log.reader(), log.log_start_offset()..log.log_end_offset());
+    let reader = log.reader();
+    let range = log.log_start_offset()..log.log_end_offset();
     for timestamp in [i64::MIN, -1, 0, NOW_MS, NOW_MS + 7, i64::MAX] {
         if let Ok(Some(found)) = panic_on_io_error(reader.offset_for_timestamp(timestamp, range.end)) {
             assert!(

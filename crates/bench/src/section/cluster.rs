@@ -87,16 +87,19 @@ fn run_topic_creation(bench: &mut Bench, cluster: &Cluster, pass: u32) {
 
 fn measure_topic_creation(bench: &Bench, cluster: &Cluster, node_index: usize, prefix: &str) -> MeasureResult {
     let mut nodes = cluster.connect()?;
-    let (mut response_times, mut visible_times) = (Vec::new(), Vec::new());
+    let mut response_times = Vec::new();
+    let mut visible_times = Vec::new();
     sync_page_cache();
     for index in 0..bench.plan.cluster_topics {
-        let (name, sent_at) = (format!("{prefix}-{index}"), Instant::now());
+        let name = format!("{prefix}-{index}");
+        let sent_at = Instant::now();
         nodes[node_index].create_topic(&name)?;
         response_times.push(sent_at.elapsed());
         await_topic(&mut nodes, &name)?;
         visible_times.push(sent_at.elapsed());
     }
-    let ((p50, p99), (visible_p50, visible_p99)) = (percentiles(response_times), percentiles(visible_times));
+    let (p50, p99) = percentiles(response_times);
+    let (visible_p50, visible_p99) = percentiles(visible_times);
     Ok(vec![
         (Metric::P50, p50),
         (Metric::P99, p99),
@@ -130,8 +133,10 @@ pub fn create_topics(
     partitions: u32,
     replicas: u32,
 ) -> Result<String, MeasureError> {
-    let (bootstrap, count) = (cluster.target().bootstrap, topics.to_string());
-    let (partitions, replicas) = (partitions.to_string(), replicas.to_string());
+    let bootstrap = cluster.target().bootstrap;
+    let count = topics.to_string();
+    let partitions = partitions.to_string();
+    let replicas = replicas.to_string();
     let args = ["create", &bootstrap, prefix, &count, &partitions, &replicas, "100"];
     let output = bench.client.probe(&args, CREATE_TIMEOUT)?;
     if !output.complete {
@@ -169,7 +174,8 @@ fn with_synced_offsets(cluster: &Cluster, run_benchmark: impl FnOnce() -> Measur
 
 /// Measures the latency of metadata requests to each node, for one topic or, if `topic` is `None`, for all topics.
 fn measure_metadata(bench: &Bench, cluster: &Cluster, topic: Option<&str>) -> MeasureResult {
-    let (mut nodes, mut latencies) = (cluster.connect()?, Vec::new());
+    let mut nodes = cluster.connect()?;
+    let mut latencies = Vec::new();
     sync_page_cache();
     for _ in 0..bench.plan.cluster_reads {
         for node in &mut nodes {
@@ -215,7 +221,8 @@ fn run_failovers(bench: &mut Bench, broker: Broker) -> Result<(), MeasureError> 
 /// Produces one acknowledged record to each of a tenth of every topic's partitions. If all partitions had records, the
 /// failover benchmark would measure fsync time rather than leader election time.
 pub fn fill(bench: &Bench, bootstrap: &str, prefix: &str, topics: u32) -> Result<(), MeasureError> {
-    let (topics, partitions) = (topics.to_string(), bench.plan.partitions_per_topic.div_ceil(10).to_string());
+    let topics = topics.to_string();
+    let partitions = bench.plan.partitions_per_topic.div_ceil(10).to_string();
     let output = bench.client.probe(&["fill", bootstrap, prefix, &topics, &partitions], CREATE_TIMEOUT)?;
     output.complete.then_some(()).ok_or_else(|| MeasureError::Incomplete { line: output.fields.line().to_owned() })
 }
@@ -240,7 +247,8 @@ pub fn await_in_sync(cluster: &Cluster, prefix: &str, topics: u32) -> Result<(),
 pub fn wait_for_topic_creation(survivors: &[SocketAddr], prefix: &str) -> Result<Instant, MeasureError> {
     let (created, creation_times) = channel();
     for (attempt, address) in (0..MAX_CREATE_ATTEMPTS).zip(survivors.iter().copied().cycle()) {
-        let (created, name) = (created.clone(), format!("{prefix}-{attempt}"));
+        let created = created.clone();
+        let name = format!("{prefix}-{attempt}");
         std::thread::spawn(move || {
             if Connection::open(address).and_then(|mut node| node.create_topic(&name)).is_ok() {
                 let _ = created.send(Instant::now());

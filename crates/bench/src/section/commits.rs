@@ -31,7 +31,8 @@ pub fn measure(
     row: &CommitRow,
     topic: &str,
 ) -> Result<Vec<(Metric, f64)>, MeasureError> {
-    let (groups, seconds) = (row.groups.to_string(), bench.plan.commit_duration.as_secs().to_string());
+    let groups = row.groups.to_string();
+    let seconds = bench.plan.commit_duration.as_secs().to_string();
     let in_flight = row.in_flight.map(|count| count.to_string());
     let args: Vec<&str> = match &in_flight {
         None => vec!["commit", &target.bootstrap, topic, &groups, &seconds],

@@ -39,8 +39,10 @@ fn measure(
     name: &str,
 ) -> Result<(f64, f64), MeasureError> {
     let topic = broker.create_topic(bench, name, row.partitions, None)?;
-    let (bootstrap, pid) = (broker.process.bootstrap(), broker.process.pid().to_string());
-    let (partitions, count) = (row.partitions.to_string(), bench.plan.fetches.to_string());
+    let bootstrap = broker.process.bootstrap();
+    let pid = broker.process.pid().to_string();
+    let partitions = row.partitions.to_string();
+    let count = bench.plan.fetches.to_string();
     sync_page_cache();
     let output = bench.client.probe(&["fetches", &bootstrap, &topic, &partitions, &count, &pid], PROBE_TIMEOUT)?;
     if !output.complete {

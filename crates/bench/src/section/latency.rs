@@ -15,7 +15,8 @@ use crate::under_test::wait_for_idle_machine;
 /// # Errors
 /// Fails if any record is not acknowledged or not received.
 pub fn measure(bench: &Bench, cluster: &Cluster) -> Result<Samples, MeasureError> {
-    let (topic, duration) = (Topic::create(bench, cluster, 1)?, bench.plan.latency_duration);
+    let topic = Topic::create(bench, cluster, 1)?;
+    let duration = bench.plan.latency_duration;
     wait_for_idle_machine();
     let args =
         ["latency", &cluster.target().bootstrap, &topic.name, "1000", &duration.as_secs().to_string(), "-1", "100"];

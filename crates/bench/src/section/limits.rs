@@ -64,7 +64,8 @@ fn ping_pong() -> std::io::Result<Vec<(Metric, f64)>> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(Duration::from_secs(20)))?;
-    let (mut message, mut latencies) = ([0; 128], Vec::with_capacity(PING_PONGS));
+    let mut message = [0; 128];
+    let mut latencies = Vec::with_capacity(PING_PONGS);
     let start = Instant::now();
     for _ in 0..PING_PONGS {
         let sent = Instant::now();

@@ -16,7 +16,8 @@ pub fn run(bench: &mut Bench) {
 }
 
 fn launch_all(bench: &mut Bench) -> (Vec<NodeSetup>, Vec<BrokerUnderTest>) {
-    let (mut setups, mut brokers) = (Vec::new(), Vec::new());
+    let mut setups = Vec::new();
+    let mut brokers = Vec::new();
     for broker in bench.brokers.clone() {
         let launched = NodeSetup::new(&bench.tools, broker, "load").and_then(|setup| {
             let process = setup.launch_ready(&bench.tools, &bench.client, "first")?;

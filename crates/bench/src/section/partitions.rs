@@ -43,7 +43,8 @@ pub fn run(bench: &mut Bench) {
 
 fn fill(bench: &Bench, setup: &NodeSetup) -> Result<(), MeasureError> {
     let process = setup.launch_ready(&bench.tools, &bench.client, "first")?;
-    let (bootstrap, topics) = (process.bootstrap(), bench.plan.partition_topics.to_string());
+    let bootstrap = process.bootstrap();
+    let topics = bench.plan.partition_topics.to_string();
     let partitions = bench.plan.partitions_per_topic.to_string();
     for args in [
         &["create", &bootstrap, "many", &topics, &partitions, "1", "10"][..],

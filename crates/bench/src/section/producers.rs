@@ -163,7 +163,8 @@ impl Producers {
         let (fields, _) = program.wait_for("sent=", PRODUCER_TIMEOUT)?;
         let cpu_us = target.cpu_us(&bench.client)? - cpu_before;
         self.0.insert(row.client, program);
-        let (sent, acked) = (fields.number("sent")?, fields.number("acked")?);
+        let sent = fields.number("sent")?;
+        let acked = fields.number("acked")?;
         if acked != sent {
             return Err(MeasureError::Undelivered { sent: sent as u64, failed: (sent - acked) as u64 });
         }

@@ -33,7 +33,9 @@ pub fn run(bench: &mut Bench) {
     let mut subjects = bench.prepare_each(TLS_FETCH, bench.builds(&[Broker::ChronikSync]), |bench, broker| {
         let cluster = Cluster::launch_with(bench, broker, "tls", 1, |node| node.enable_tls(&keystore))?;
         let topic = Topic { acked: records, ..Topic::create(bench, &cluster, 1)? };
-        let (bootstrap, records, size) = (cluster.target().bootstrap, records.to_string(), VALUE_BYTES.to_string());
+        let bootstrap = cluster.target().bootstrap;
+        let records = records.to_string();
+        let size = VALUE_BYTES.to_string();
         chronik(
             bench,
             &["perf", "produce", &topic.name, "--bootstrap", &bootstrap, "--records", &records, "--size", &size],
@@ -69,7 +71,9 @@ fn measure(
     listener: SocketAddr,
     settings: &Path,
 ) -> Result<Samples, MeasureError> {
-    let (target, bootstrap, settings) = (cluster.target(), listener.to_string(), settings.display().to_string());
+    let target = cluster.target();
+    let bootstrap = listener.to_string();
+    let settings = settings.display().to_string();
     let args =
         ["perf", "consume", &topic.name, "--bootstrap", &bootstrap, "--command-config", &settings, "--output=json"];
     wait_for_idle_machine();

@@ -34,7 +34,8 @@ pub fn run(bench: &mut Bench) {
 fn run_broker(bench: &mut Bench, broker: Broker) -> Result<(), MeasureError> {
     let setup = NodeSetup::new(&bench.tools, broker, "topics")?;
     let process = setup.launch_ready(&bench.tools, &bench.client, "first")?;
-    let (half, before) = (bench.plan.topics / 2, process.rss_bytes());
+    let half = bench.plan.topics / 2;
+    let before = process.rss_bytes();
     sync_page_cache();
     let single = create(bench, &process, "single", half, 1);
     bench.record(CREATE_SINGLE, broker, single);

@@ -103,7 +103,8 @@ fn run_failovers(bench: &mut Bench, cluster: &mut Cluster) -> Result<(), Measure
     let kills = 2 * if broker.is_chronik() { bench.plan.failovers } else { 1 };
     for kill in 0..kills {
         // Every kill has new topics, so that the controller leads a third of their partitions.
-        let (probed, loaded) = (format!("probed-{kill}"), format!("loaded-{kill}"));
+        let probed = format!("probed-{kill}");
+        let loaded = format!("loaded-{kill}");
         create_topics(bench, cluster, &probed, 1, bench.plan.partitions_per_topic, REPLICAS)?;
         fill(bench, &cluster.target().bootstrap, &probed, 1)?;
         sync_page_cache();
@@ -157,7 +158,8 @@ impl Load {
         let topic = create_topics(bench, cluster, name, 1, TRANSACTION_TOPIC_PARTITIONS, nodes.len() as u32)?;
         sync_page_cache();
         let connect = |index| {
-            let (nodes, topic) = (nodes.clone(), topic.clone());
+            let nodes = nodes.clone();
+            let topic = topic.clone();
             sleep(CONNECT_INTERVAL);
             thread::spawn(move || connect_producer(nodes, topic, index))
         };
@@ -215,7 +217,8 @@ fn commit_until(mut producer: Producer, stopping: &AtomicBool) -> Result<Vec<Com
 /// Checks that `topic` has exactly `acked` committed records. The probe has librdkafka's default isolation level, which
 /// is `read_committed`. Gaps between offsets are expected, because markers and aborted records have offsets too.
 fn read_committed(bench: &Bench, bootstrap: SocketAddr, topic: &str, acked: u64) -> Result<(), MeasureError> {
-    let (bootstrap, partitions) = (bootstrap.to_string(), TRANSACTION_TOPIC_PARTITIONS.to_string());
+    let bootstrap = bootstrap.to_string();
+    let partitions = TRANSACTION_TOPIC_PARTITIONS.to_string();
     let args = ["consume", &bootstrap, topic, &partitions, &acked.to_string(), &READ_TIMEOUT.as_secs().to_string()];
     let read = bench.client.probe(&args, 2 * READ_TIMEOUT)?.fields;
     let bytes = acked * VALUE_BYTES as u64;

@@ -29,14 +29,16 @@ pub fn run(bench: &mut Bench) {
 /// Starts a consumer, waits until it has read the existing records, and produces new ones. The broker's CPU time
 /// includes the produce requests and their syncs.
 fn measure(bench: &Bench, cluster: &Cluster, topic: &mut Topic) -> Result<Samples, MeasureError> {
-    let (target, duration) = (cluster.target(), bench.plan.assigned_duration);
+    let target = cluster.target();
+    let duration = bench.plan.assigned_duration;
     let records = u64::from(RECORDS_PER_SECOND) * duration.as_secs();
     let [partitions, existing, new] = [topic.partitions.len() as u64, topic.acked, records].map(|n| n.to_string());
     let args = ["assigned", &target.bootstrap, &topic.name, &partitions, &existing, &new];
     let consumer = bench.program(LIBRDKAFKA)?.start(&args)?;
     consumer.wait_for("ready", CONSUMER_TIMEOUT)?;
     wait_for_idle_machine();
-    let (cpu_before, start) = (target.cpu_us(&bench.client)?, Instant::now());
+    let cpu_before = target.cpu_us(&bench.client)?;
+    let start = Instant::now();
     topic.produce(Load::records_per_second(RECORDS_PER_SECOND, duration))?;
     let cores = (target.cpu_us(&bench.client)? - cpu_before) / 1e6 / start.elapsed().as_secs_f64();
     let (fields, _) = consumer.wait_for("assigned", CONSUMER_TIMEOUT)?;

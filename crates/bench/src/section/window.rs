@@ -36,9 +36,11 @@ fn measure(
     setting: Option<&str>,
 ) -> Result<Vec<(Metric, f64)>, MeasureError> {
     let topic = broker.create_topic(bench, name, 1, setting)?;
-    let (bootstrap, pid) = (broker.process.bootstrap(), broker.process.pid());
+    let bootstrap = broker.process.bootstrap();
+    let pid = broker.process.pid();
     let count = if row.in_flight == 1 { bench.plan.serial_requests } else { bench.plan.pipelined_requests };
-    let (size, acks) = (row.size.to_string(), row.acks.to_string());
+    let size = row.size.to_string();
+    let acks = row.acks.to_string();
     sync_page_cache();
     let before = bench.client.cpu_us(pid)?;
     let args = ["window", &bootstrap, &topic, &count.to_string(), &acks, &size, &row.in_flight.to_string()];

@@ -93,10 +93,12 @@ impl Stream<'_> {
     }
 
     fn send(&self, mut node: Connection, in_flight: SyncSender<InFlight>) -> Result<(), WireError> {
-        let (start, mut sent) = (Instant::now(), 0);
+        let start = Instant::now();
+        let mut sent = 0;
         loop {
             let due = self.wait_for_batches(start, sent);
-            let (count, partition) = (due.len(), |index| self.partitions[index % self.partitions.len()]);
+            let count = due.len();
+            let partition = |index| self.partitions[index % self.partitions.len()];
             let partitions: Vec<i32> = (sent..sent + count).map(partition).collect();
             // The channel is closed if the receiving thread has failed, and that thread reports the error.
             if count == 0 || in_flight.send((partitions.clone(), due)).is_err() {

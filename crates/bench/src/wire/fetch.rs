@@ -34,7 +34,9 @@ impl Connection {
             fields.skip(4 + 4)?;
             fields.skip_string()?;
             for _ in 0..fields.i32()? {
-                let (partition, code, high_watermark) = (fields.i32()?, fields.i16()?, fields.i64()?);
+                let partition = fields.i32()?;
+                let code = fields.i16()?;
+                let high_watermark = fields.i64()?;
                 if code != 0 {
                     return Some(code);
                 }

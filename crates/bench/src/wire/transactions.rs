@@ -204,7 +204,8 @@ impl ResponseReader<'_> {
 
     fn skip_tagged_fields(&mut self) -> Option<()> {
         for _ in 0..self.varint()? {
-            let (_tag, length) = (self.varint()?, self.varint()?);
+            let _tag = self.varint()?;
+            let length = self.varint()?;
             self.skip(length)?;
         }
         Some(())

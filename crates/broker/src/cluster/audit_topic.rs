@@ -72,7 +72,8 @@ impl AuditTopicWriter {
     }
 
     async fn run(&self) {
-        let (mut leader_connection, mut failures) = (None, 0);
+        let mut leader_connection = None;
+        let mut failures = 0;
         loop {
             let Ok(events) = timeout(IDLE_TIMEOUT, self.audit.peek_batch(BATCH_BYTES)).await else {
                 leader_connection = None;
@@ -111,7 +112,8 @@ impl AuditTopicWriter {
         let image = self.controller.cluster_image();
         let topic = image.topic_by_id(AUDIT_TOPIC_ID).ok_or("the topic does not exist yet")?;
         let leader = topic.partition(PartitionId(0)).ok_or("the audit log topic has no partition 0")?.leader;
-        let (mut batch, now_ms) = (BatchBuilder::new(), self.env.clock.latest_wall_ms());
+        let mut batch = BatchBuilder::new();
+        let now_ms = self.env.clock.latest_wall_ms();
         events.iter().for_each(|event| batch.push(now_ms, None, Some(event), &[]));
         let batch = batch.build()?;
         if leader == self.settings.node_id() {

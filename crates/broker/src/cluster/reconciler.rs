@@ -75,7 +75,8 @@ impl Reconciler {
             let images = (image.clone(), self.forwarded.subscribe());
             tasks.spawn_control(Box::pin(self.clone().run(stage, tasks.clone(), images, stop.clone())));
         }
-        let (reconciler, shared) = (self.clone(), tasks.clone());
+        let reconciler = self.clone();
+        let shared = tasks.clone();
         tasks.spawn_control(Box::pin(async move {
             reconciler.groups.on_brokers_changed();
             if has_followers(&image) {
@@ -96,13 +97,16 @@ impl Reconciler {
         mut stop: Stop,
     ) {
         let pool = if stage == Stage::Roles { Pool::Blocking } else { Pool::LogIo };
-        let (mut retry_at, mut backoff) = (None, INITIAL_RETRY_BACKOFF);
+        let mut retry_at = None;
+        let mut backoff = INITIAL_RETRY_BACKOFF;
         loop {
             let new_image = images.borrow_and_update().clone();
             let is_due = is_affected(stage, &old_image, &new_image) || retry_at.is_some_and(|at| at <= Instant::now());
             // The job runs on a blocking thread, because it waits for the locks of logs that are being written.
             let job = is_due.then(|| {
-                let (reconciler, old_image, new_image) = (self.clone(), old_image.clone(), new_image.clone());
+                let reconciler = self.clone();
+                let old_image = old_image.clone();
+                let new_image = new_image.clone();
                 blocking_on(&*tasks, pool, move || reconciler.apply(stage, &old_image, &new_image))
             });
             if stage == Stage::Roles && !new_image.shares_brokers(&old_image) {

@@ -76,7 +76,8 @@ impl Groups {
     /// Unloads the groups that may have moved to another coordinator, failing their pending requests with
     /// `NOT_COORDINATOR`. Loads this broker's groups that have members, which starts their session timeouts.
     async fn apply_image(self: &Arc<Self>, image: &Image) {
-        let (node_id, clock) = (self.settings.node_id(), &*self.env.clock);
+        let node_id = self.settings.node_id();
+        let clock = &*self.env.clock;
         let mut time_slice = TimeSlice::start(clock);
         for loaded in self.all_loaded() {
             time_slice.yield_if_expired(clock).await;
@@ -183,7 +184,9 @@ impl Groups {
         let Some(work) = group.pending_work(&snapshot.view()) else { return };
         let Some(loaded) = self.loaded.lock().get(group_id).map(Arc::downgrade) else { return };
         state.next_assignment_ms = i64::MAX;
-        let (groups, owner, upgrades) = (self.clone(), state.charges.last_owner.clone(), state.upgrades);
+        let groups = self.clone();
+        let owner = state.charges.last_owner.clone();
+        let upgrades = state.upgrades;
         self.spawn(Box::pin(async move {
             let work = groups.compute(owner, work, snapshot, || loaded.strong_count() > 0).await;
             if let Some(loaded) = loaded.upgrade() {

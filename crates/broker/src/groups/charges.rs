@@ -32,7 +32,8 @@ struct Part {
 
 impl GroupCharges {
     pub(super) fn new(budget: &Arc<Budget>, owner: Owner) -> Self {
-        let (budget, parts) = (budget.clone(), HashMap::new());
+        let budget = budget.clone();
+        let parts = HashMap::new();
         GroupCharges { budget, parts, reserved: None, main_owner: owner.clone(), last_owner: owner }
     }
 
@@ -75,7 +76,8 @@ impl GroupCharges {
         }
         self.parts.retain(|_, part| part.bytes > 0);
         for Part { bytes, charges } in self.parts.values_mut() {
-            let (bytes, charged_bytes) = (*bytes, charges.iter().map(Charge::bytes).sum::<u64>());
+            let bytes = *bytes;
+            let charged_bytes = charges.iter().map(Charge::bytes).sum::<u64>();
             if bytes > charged_bytes {
                 let owner = sender.or(charges.last().map(Charge::owner)).unwrap_or(&self.last_owner).clone();
                 let existing = charges.iter().position(|charge| *charge.owner() == owner);

@@ -251,7 +251,8 @@ impl Groups {
         }
         // Subscriptions and assignments vary in size, so existing members need some headroom to rebalance.
         let limit = |bytes: u64| if growth.is_existing_member { bytes.saturating_add(bytes / 4) } else { bytes };
-        let (config, image) = (self.settings.config(), self.controller.image());
+        let config = self.settings.config();
+        let image = self.controller.image();
         // The group's record outlives its members, so it counts toward the budget for stored state.
         let stored = image.group(group_id).and_then(|group| group.membership_charge(group_id));
         let record_bytes = match (protocol_type, stored) {
@@ -445,7 +446,8 @@ impl Groups {
         }
         if state.has_pending_writes() && !state.storing {
             state.storing = true;
-            let (store, storing) = (store::store(self.clone(), loaded.clone()), self.store_tasks.subscribe());
+            let store = store::store(self.clone(), loaded.clone());
+            let storing = self.store_tasks.subscribe();
             self.spawn(Box::pin(async move {
                 store.await;
                 drop(storing);

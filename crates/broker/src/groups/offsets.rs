@@ -96,7 +96,8 @@ impl Groups {
         committer: Committer<'_>,
         mut commit: CommitOffsets,
     ) -> Result<RejectedPartitions, ErrorCode> {
-        let (group_id, config) = (commit.group_id.clone(), self.settings.config());
+        let group_id = commit.group_id.clone();
+        let config = self.settings.config();
         let acks = config.groups.commit_acks;
         let budget_bytes = self.controller.image().group_bytes_limit(owner, config.groups.offsets_budget_bytes);
         let budget = Some((String::from(&**owner), budget_bytes));
@@ -253,9 +254,12 @@ impl Groups {
         /// Backoff between attempts to delete a group while a metadata log write for it, such as the last member
         /// leaving, is in progress. After the last attempt the client gets `COORDINATOR_LOAD_IN_PROGRESS`.
         const RETRY_BACKOFFS_MS: [u64; 5] = [2, 10, 50, 250, 1_000];
-        let (first, groups, group_id) = (self.remove(group_id, since, false), self.clone(), group_id.to_owned());
+        let first = self.remove(group_id, since, false);
+        let groups = self.clone();
+        let group_id = group_id.to_owned();
         async move {
-            let (mut removed, mut backoffs_ms) = (first.await, RETRY_BACKOFFS_MS.into_iter());
+            let mut removed = first.await;
+            let mut backoffs_ms = RETRY_BACKOFFS_MS.into_iter();
             while let (Err(ErrorCode::CoordinatorLoadInProgress), Some(backoff_ms)) = (removed, backoffs_ms.next()) {
                 tokio::time::sleep(std::time::Duration::from_millis(backoff_ms)).await;
                 removed = groups.remove(&group_id, since, false).await;
@@ -302,7 +306,8 @@ impl Groups {
         queued: impl Future<Output = Result<Response, SubmitError>> + Send + 'static,
     ) -> oneshot::Receiver<Result<(), ErrorCode>> {
         let (done, deleted) = oneshot::channel();
-        let (groups, group_id) = (self.clone(), group_id.to_owned());
+        let groups = self.clone();
+        let group_id = group_id.to_owned();
         self.spawn(Box::pin(async move {
             let result = match queued.await {
                 Ok(Response::RemoveGroups(result)) => result.map_err(|e| e.code()),

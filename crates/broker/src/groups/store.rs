@@ -165,7 +165,8 @@ impl MembershipChange {
             }
             _ => (!members.is_empty()).then(|| members.join(", ")),
         };
-        let (joined, removed) = (summary(joined), summary(removed));
+        let joined = summary(joined);
+        let removed = summary(removed);
         log_limited!(
             groups.env.log_limiter,
             info,

@@ -128,10 +128,13 @@ impl HttpConnection {
         if user.is_none() {
             self.network.identity_providers.refresh_if_key_unknown(self.origin.listener, &secret).await;
         }
-        let (connection, lock) = (self.clone(), self.check_lock.clone().lock_owned().await);
+        let connection = self.clone();
+        let lock = self.check_lock.clone().lock_owned().await;
         // The job also charges and audits a failure, because the client can cancel this future by disconnecting.
         let check = move || {
-            let (_lock, accounts, user) = (lock, connection.accounts(), user.unwrap_or_default());
+            let _lock = lock;
+            let accounts = connection.accounts();
+            let user = user.unwrap_or_default();
             let HttpConnection { network, origin, .. } = &connection;
             let attempt = |mechanism| {
                 let verified = verify_credentials(mechanism, &user, &secret, &accounts)?;
@@ -191,7 +194,8 @@ impl Caller {
     pub fn charge_time(&self, image: &Image, client_id: &str, time: Duration) -> Duration {
         let network = &self.connection.network;
         let client = QuotaClient { user: &self.login.principal.name, client_id };
-        let (now_ms, percent) = (network.env.clock.monotonic_ms() as i64, 100.0 * time.as_secs_f64());
+        let now_ms = network.env.clock.monotonic_ms() as i64;
+        let percent = 100.0 * time.as_secs_f64();
         let throttle_ms = network.quotas.charge(image.quotas(), QuotaType::Request, client, now_ms, percent);
         Duration::from_millis(throttle_ms.max(0) as u64)
     }

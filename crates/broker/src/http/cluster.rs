@@ -60,7 +60,8 @@ fn write_redundancy(text: &mut Exposition, scrape: &Scrape<'_>) {
 
 fn write_brokers(text: &mut Exposition, scrape: &Scrape<'_>) {
     let brokers = || scrape.image.brokers();
-    let (count, fenced) = (brokers().count(), brokers().filter(|broker| broker.fenced).count());
+    let count = brokers().count();
+    let fenced = brokers().filter(|broker| broker.fenced).count();
     text.gauge("kafka_brokers", "Number of brokers in the cluster", count);
     text.gauge("kafka_controller_kafkacontroller_activebrokercount", "Number of unfenced brokers", count - fenced);
     text.gauge("kafka_controller_kafkacontroller_fencedbrokercount", "Number of fenced brokers", fenced);

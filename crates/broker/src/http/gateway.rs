@@ -98,7 +98,8 @@ impl Gateway {
         if node == self.node_id() {
             return self.activity.clone().report(query).await.ok_or_else(|| io::Error::other("the node is stopping"));
         }
-        let (peers, payload) = (&self.network.peers, query.encode());
+        let peers = &self.network.peers;
+        let payload = query.encode();
         let idle = self.idle.lock().remove(&node);
         // An idle connection fails if the node has restarted since it was used.
         if let Some(connection) = idle

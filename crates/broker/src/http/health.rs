@@ -34,7 +34,8 @@ fn catching_up_reason(broker: &MonitoredBroker) -> Option<String> {
     if broker.has_caught_up.load(Ordering::Relaxed) {
         return None;
     }
-    let (image, node_id) = (broker.controller.image(), broker.settings.node_id());
+    let image = broker.controller.image();
+    let node_id = broker.settings.node_id();
     if image.node(node_id).is_none_or(|registered| registered.fenced) {
         return Some("catching up: waiting for the controller to unfence this node".to_owned());
     }
@@ -66,7 +67,8 @@ pub(super) async fn stop_safety(broker: &MonitoredBroker) -> (StatusCode, String
     let silent = members.iter().filter(|member| member.silent_ms.is_some_and(|ms| ms > MAX_SILENCE_MS));
     let silent: Vec<_> = silent.map(|member| member.node_id).collect();
 
-    let (image, node_id) = (broker.controller.image(), broker.settings.node_id());
+    let image = broker.controller.image();
+    let node_id = broker.settings.node_id();
     let voters = image.quorum().filter(|member| member.role == QuorumMember::VOTER).map(QuorumMember::node_id);
     let is_running = |id: BrokerId| !silent.contains(&id) && image.node(id).is_some_and(|voter| !voter.fenced);
     let voters: Vec<_> = voters.map(|id| (id, is_running(id))).collect();

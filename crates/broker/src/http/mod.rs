@@ -153,7 +153,8 @@ async fn count_response(State(state): State<Arc<HttpState>>, request: Request, n
 /// Rejects a request whose `Host` header is not a name of this node, which prevents DNS rebinding attacks. A request
 /// without the header is accepted, because browsers always send it.
 async fn check_host(State(network): State<Arc<Network>>, request: Request, next: Next) -> Response {
-    let (config, own_name) = (network.settings.config(), network.env.net.host_name());
+    let config = network.settings.config();
+    let own_name = network.env.net.host_name();
     let mut hosts = request.headers().get_all(header::HOST).iter();
     if hosts.all(|host| host.to_str().is_ok_and(|host| config.accepts_http_host(host, &own_name))) {
         return next.run(request).await;

@@ -72,7 +72,8 @@ fn write_raft_metrics(text: &mut Exposition, log: &dyn MetadataLog, image: &Imag
 /// Writes the Raft traffic. Chronik's Raft messages have no responses, so Kafka's requests and responses are the
 /// messages that this node has sent and received.
 fn write_raft_traffic(text: &mut Exposition, scrape: &Scrape<'_>, metrics: &QuorumMetrics) {
-    let (rates, now_ms) = (&scrape.broker.metrics, scrape.broker.env.clock.monotonic_ms());
+    let rates = &scrape.broker.metrics;
+    let now_ms = scrape.broker.env.clock.monotonic_ms();
     text.gauge(
         "kafka_server_raftmetrics_append_records_rate",
         "Metadata records per second that this node recently appended as the quorum leader",
@@ -111,7 +112,8 @@ fn with_role(image: &Image, role: i32) -> impl Iterator<Item = &QuorumMember> {
 }
 
 fn write_controller_metrics(text: &mut Exposition, scrape: &Scrape<'_>, log: &dyn MetadataLog) {
-    let (metrics, image) = (log.metrics(), &scrape.image);
+    let metrics = log.metrics();
+    let image = &scrape.image;
     let gauges = [
         ("activecontrollercount", "1 if this node is the active controller, 0 otherwise", scrape.is_controller.into()),
         ("lastcommittedrecordoffset", "Offset of the last committed metadata record", image.offset().0),

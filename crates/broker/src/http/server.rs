@@ -77,7 +77,8 @@ pub(super) async fn accept(
         let origin = Origin::new(peer, incoming.local(), user_listener, 0);
         let connection =
             HttpConnection { network: network.clone(), origin, chain: Arc::default(), check_lock: check_lock.clone() };
-        let (routes, mut stop) = (routes.clone(), network.stop.clone());
+        let routes = routes.clone();
+        let mut stop = network.stop.clone();
         let meter = ResponseMeter::new(unsent.clone());
         let served = Box::pin(async move {
             let routes = routes.layer(Extension(meter.clone()));

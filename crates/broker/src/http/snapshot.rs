@@ -126,7 +126,8 @@ fn group_rows<'a>(scrape: &'a Scrape<'_>) -> (Vec<GroupRow<'a>>, u64) {
                     lag::seconds(broker, (topic, committed.partition), (committed.offset, end), Lookup::AnyLog)
                 }
             };
-            let (index, offset) = (committed.partition, committed.offset);
+            let index = committed.partition;
+            let offset = committed.offset;
             Some(OffsetRow { topic: topic.name(), index, offset, lag, lag_seconds })
         });
         let offsets = offsets.collect();

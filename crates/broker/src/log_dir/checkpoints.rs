@@ -46,7 +46,8 @@ impl Checkpoints {
     /// Only the recovery points reveal that a log has lost its end. If their file is corrupt or was deleted, the broker
     /// therefore starts as if it had crashed while writing to every partition.
     pub(crate) fn open(dir: Arc<DataDir>) -> Result<Self, CheckpointError> {
-        let (disk, path) = (dir.disk(), |name: &str| dir.path().join(name));
+        let disk = dir.disk();
+        let path = |name: &str| dir.path().join(name);
         let read = |name: &str| match checkpoint::read_offsets(&**disk, &path(name)) {
             Err(e @ (CheckpointError::Malformed { .. } | CheckpointError::UnknownVersion { .. })) => {
                 warn!("ignoring a corrupt checkpoint file, which will be rebuilt; check the disk: {e}");

@@ -406,7 +406,8 @@ impl DataDir {
             Err(e) => return warn!(dir = %self.path.display(), "cannot determine the free disk space: {e}"),
         };
         let observe = |health: &DiskHealth| (health.state() == DiskState::Full, health.is_low_on_space);
-        let (now_ms, (was_full, was_low)) = (self.env.clock.monotonic_ms(), observe(&self.health()));
+        let now_ms = self.env.clock.monotonic_ms();
+        let (was_full, was_low) = observe(&self.health());
         let changed = self.update(|health| health.poll_space(free_bytes, min_free_bytes, now_ms), observe);
         let Some((is_full, is_low)) = changed else { return };
         match (was_full, is_full) {

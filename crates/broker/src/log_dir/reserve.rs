@@ -159,9 +159,11 @@ impl Reserve {
         if priority == Priority::Records || is_injected(Fault::NoMetadataReserve) {
             return Ok(false);
         }
-        let (mut state, path) = (self.state.lock(), self.data_dir.join(FILE_NAME));
+        let mut state = self.state.lock();
+        let path = self.data_dir.join(FILE_NAME);
         let held_bytes = self.disk.placeholder_bytes(&path)?;
-        let (full_bytes, kept_bytes) = (state.full_bytes.max(held_bytes), held_bytes.saturating_sub(bytes));
+        let full_bytes = state.full_bytes.max(held_bytes);
+        let kept_bytes = held_bytes.saturating_sub(bytes);
         let lowest_allowed = Priority::lowest_allowed(kept_bytes, full_bytes);
         // If the file system has plenty of free space, it lacks something else, such as inodes.
         let lacks_bytes = error.kind() == io::ErrorKind::QuotaExceeded

@@ -225,7 +225,8 @@ impl Strays {
         path: &Path,
         recover: impl FnOnce(&Path, &Stray) -> Result<(), OpenError>,
     ) -> Result<(), OpenError> {
-        let (stray, disk) = (self.partitions.lock().get(&key).cloned(), self.dir.disk());
+        let stray = self.partitions.lock().get(&key).cloned();
+        let disk = self.dir.disk();
         let Some(stray) = stray else { return Ok(()) };
         let io = |error| OpenError::Io { path: path.to_owned(), error };
         let dir = self.dir_of(key.topic_id);

@@ -54,7 +54,8 @@ impl HistogramWindow {
         let counts: [f32; BOUNDS + 1] = std::array::from_fn(|bucket| (self.0[bucket] - previous[bucket]) as f32);
         let total = Some(counts.iter().sum::<f32>()).filter(|total| *total > 0.0)?;
         Some(fractions.map(|fraction| {
-            let (mut rank, mut lower_ms) = (total * fraction, 0.0);
+            let mut rank = total * fraction;
+            let mut lower_ms = 0.0;
             for (bucket, count) in counts.into_iter().enumerate() {
                 let upper_ms = (FIRST_BOUND_NS << bucket) as f32 / 1e6;
                 if rank <= count {

@@ -74,7 +74,8 @@ fn upper_us(bucket: usize) -> u64 {
     if bucket < SUB_BUCKETS {
         return bucket as u64;
     }
-    let (shift, part) = (bucket / SUB_BUCKETS - 1, bucket % SUB_BUCKETS);
+    let shift = bucket / SUB_BUCKETS - 1;
+    let part = bucket % SUB_BUCKETS;
     (((SUB_BUCKETS + part + 1) as u64) << shift) - 1
 }
 

@@ -207,7 +207,9 @@ impl Connection {
 
     fn move_to_proper_thread(mut self: Box<Self>, chain: ClientChain) {
         self.thread = self.proper_thread();
-        let (thread, tasks, connection_id) = (self.thread, self.network.env.tasks.clone(), self.origin.connection_id);
+        let thread = self.thread;
+        let tasks = self.network.env.tasks.clone();
+        let connection_id = self.origin.connection_id;
         let served = async move {
             // Sockets and timers are bound to the runtime that created them, so both must be registered again.
             self.idle = Box::pin(tokio::time::sleep(self.idle_timeout));
@@ -222,8 +224,10 @@ impl Connection {
     }
 
     async fn run(&mut self, chain: &mut ClientChain) -> StopReason {
-        let (network, authentication) = (self.network.clone(), self.authentication.clone());
-        let (mut stop, listener) = (network.stop.clone(), self.origin.listener);
+        let network = self.network.clone();
+        let authentication = self.authentication.clone();
+        let mut stop = network.stop.clone();
+        let listener = self.origin.listener;
         let mut arrivals = network.arrivals.watch(self.origin.arrival);
         tokio::select! {
             biased;
@@ -592,7 +596,8 @@ impl Connection {
         if self.is_from_follower(&frame) {
             return start_request(&self.network, origin, frame::parse_request(frame));
         }
-        let (network, is_long_poll) = (self.network.clone(), scheduling_of(&frame) == Scheduling::LongPoll);
+        let network = self.network.clone();
+        let is_long_poll = scheduling_of(&frame) == Scheduling::LongPoll;
         // The pipeline does not count the frame of a long-polling request, but this frame may have to wait.
         let charge = is_long_poll.then(|| network.requests.charge(frame.len()));
         let response = async move {
@@ -660,7 +665,8 @@ impl Connection {
             self.network.peers.serve(request, connection)
         } else {
             // The request has no effect until it has been authorized with the stored ACLs.
-            let (network, origin) = (self.network.clone(), self.origin.clone());
+            let network = self.network.clone();
+            let origin = self.origin.clone();
             Box::pin(async move {
                 let image = network.peers.loaded_image().await;
                 let config = network.settings.config();

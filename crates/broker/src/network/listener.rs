@@ -125,7 +125,8 @@ pub(crate) struct Network {
 /// Spawns a task that accepts connections on `bound` and assigns them to the workers round-robin.
 pub(crate) fn accept(network: &Arc<Network>, mut bound: BoundListener) {
     let pools: Vec<BlockPool> = (0..network.env.tasks.workers()).map(|_| BlockPool::default()).collect();
-    let (tasks, detector) = (network.env.tasks.clone(), NodeDetector::new());
+    let tasks = network.env.tasks.clone();
+    let detector = NodeDetector::new();
     let queue = Arc::default();
     let network = network.clone();
     tasks.spawn_control(Box::pin(async move {
@@ -244,7 +245,8 @@ fn admit(
     detector: &NodeDetector,
     queue: &Arc<Mutex<()>>,
 ) {
-    let (peer, config) = (incoming.peer(), network.settings.config());
+    let peer = incoming.peer();
+    let config = network.settings.config();
     let attempt = ConnectionAttempt {
         ip: peer.ip().to_canonical(),
         listener,
@@ -309,7 +311,8 @@ fn serve_on(
     pool: BlockPool,
     mut guard: ConnectionGuard,
 ) {
-    let (tasks, connection_id) = (network.env.tasks.clone(), origin.connection_id);
+    let tasks = network.env.tasks.clone();
+    let connection_id = origin.connection_id;
     if thread != Thread::Control {
         guard.set_closer(connection_id, incoming.closer());
     }

@@ -31,7 +31,8 @@ type RelayResponse = BoxFuture<'static, Result<Bytes, String>>;
 ///
 /// Fails if the connection would exceed a connection limit.
 pub(crate) fn connect_locally(network: &Arc<Network>, client: &Origin) -> io::Result<Box<dyn Stream>> {
-    let (ip, listener) = (client.peer.ip().to_canonical(), client.listener);
+    let ip = client.peer.ip().to_canonical();
+    let listener = client.listener;
     let attempt = ConnectionAttempt { ip, listener, is_inter_node: false, is_unauthenticated: false };
     let guard = network.connections.admit(attempt, &network.settings.config()).map_err(io::Error::other)?;
     let id = network.connections.next_id();
@@ -40,7 +41,8 @@ pub(crate) fn connect_locally(network: &Arc<Network>, client: &Origin) -> io::Re
         arrival: network.arrivals.latest(),
         ..Origin::new(client.peer, client.local, listener, id)
     };
-    let ((near, far), shared) = (tokio::io::duplex(PIPE_BYTES), network.clone());
+    let (near, far) = tokio::io::duplex(PIPE_BYTES);
+    let shared = network.clone();
     let served = async move {
         let mut connection =
             Connection::new(shared, Box::new(far), origin.clone(), BlockPool::default(), guard, Thread::Worker);

@@ -98,7 +98,8 @@ impl Partitions {
         let mut reconfigured = Vec::new();
         // A topic that is not in `new_image` was deleted, or its partitions were opened with a newer image.
         for topic in topic_ids.into_iter().filter_map(|id| new_image.topic_by_id(id)) {
-            let (mut open, name) = (self.open.read().of_topic(topic.id), topic.name());
+            let mut open = self.open.read().of_topic(topic.id);
+            let name = topic.name();
             open.retain(|partition| partition.opened_at <= new_image.offset());
             let is_affected =
                 stale.contains(&topic.id) || has_changed(old_image.topic_configs(name), new_image.topic_configs(name));

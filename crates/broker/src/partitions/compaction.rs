@@ -98,13 +98,15 @@ impl Partitions {
                 (image.partition(key.topic_id, key.index).cloned(), image.removal_bound(key))
             };
             let Some(metadata) = metadata else { continue };
-            let (options, now_ms) = (self.compaction_options(&partition.config()), self.env.clock.wall_ms());
+            let options = self.compaction_options(&partition.config());
+            let now_ms = self.env.clock.wall_ms();
             // Only a partition that has never had another replica is compacted without a bound.
             let bound = bound.or_else(|| (metadata.replicas().len() > 1).then(Default::default));
             partition.compact(metadata.leader_epoch, bound, options, now_ms, &should_continue);
             let Some(offset) = bound.and_then(|_| partition.compacted_beyond_bound()) else { continue };
             if metadata.isr().len() == metadata.replicas().len() {
-                let (topic_id, partition_epoch) = (key.topic_id, metadata.partition_epoch);
+                let topic_id = key.topic_id;
+                let partition_epoch = metadata.partition_epoch;
                 let replica = CompactedReplica { topic_id, partition: key.index, partition_epoch, offset };
                 progress.replicas.insert(key, replica);
             } else if partition.is_leader() {

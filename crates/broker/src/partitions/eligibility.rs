@@ -140,7 +140,8 @@ impl Partitions {
         if !partition.is_ineligible() || !partition.is_leader() {
             return false;
         }
-        let (image, key) = (self.controller.image(), partition.key);
+        let image = self.controller.image();
+        let key = partition.key;
         !image.partition(key.topic_id, key.index).is_some_and(|metadata| self.is_last_resort(key, metadata))
     }
 

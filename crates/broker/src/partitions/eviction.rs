@@ -79,7 +79,8 @@ impl Partitions {
     /// Writes the high watermark checkpoint if the high watermark of a replicated partition has advanced. A partition
     /// with one replica needs no entry, because its log determines the high watermark. Blocks the calling thread.
     pub(crate) fn checkpoint_high_watermarks(&self) {
-        let (image, mut has_advanced) = (self.controller.image(), false);
+        let image = self.controller.image();
+        let mut has_advanced = false;
         for partition in self.all_open() {
             let metadata = image.partition(partition.key.topic_id, partition.key.index);
             if partition.is_suspect() && metadata.is_some_and(|state| state.isr().contains(&self.settings.node_id())) {

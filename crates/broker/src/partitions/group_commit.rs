@@ -119,9 +119,11 @@ impl GroupCommit {
         let journal = self.dir.journal();
         let committed: io::Result<()> = journal.commit(|write| {
             self.finish_pause();
-            let (started_at, served_fetchers) = (Instant::now(), self.new_fetchers.swap(0, Ordering::Relaxed));
+            let started_at = Instant::now();
+            let served_fetchers = self.new_fetchers.swap(0, Ordering::Relaxed);
             self.dir.time_sync(write);
-            let (start, elapsed) = (Instant::now(), started_at.elapsed());
+            let start = Instant::now();
+            let elapsed = started_at.elapsed();
             self.metrics.record_sync(elapsed);
             let fetchers = served_fetchers + self.new_fetchers.load(Ordering::Relaxed);
             *self.pause.lock() = Pause::after_commit(start, elapsed, fetchers).filter(|_| journal.has_staged());

@@ -119,7 +119,8 @@ impl Partitions {
     /// Waits until a leader has no unreported marker below the committed `offset`, so that the records before it may be
     /// deleted. Returns `false` after a timeout.
     pub(crate) async fn wait_for_reported_markers(&self, partition: &Partition, offset: Offset) -> bool {
-        let (deadline, mut images) = (Instant::now() + MARKER_TIMEOUT, self.controller.subscribe());
+        let deadline = Instant::now() + MARKER_TIMEOUT;
+        let mut images = self.controller.subscribe();
         while self.limit_deletion(partition) < offset {
             if Instant::now() >= deadline || !matches!(timeout_at(deadline, images.changed()).await, Ok(Ok(()))) {
                 return false;
@@ -134,7 +135,8 @@ impl Partitions {
     }
 
     async fn watch_ended_transactions(self: Arc<Self>) {
-        let (mut images, mut seen) = (self.controller.subscribe(), Offset::UNKNOWN);
+        let mut images = self.controller.subscribe();
+        let mut seen = Offset::UNKNOWN;
         let mut rescan_at = Instant::now();
         loop {
             let image = images.borrow_and_update().clone();
@@ -204,9 +206,11 @@ impl Partitions {
         let mut confirmed_epoch: Option<LeaderEpoch> = None;
         loop {
             self.wait_for_descriptors(Instant::now() + MARKER_TIMEOUT).await.map_err(|e| e.code())?;
-            let (partitions, mut producer_ids) = (self.clone(), producer_ids.clone());
+            let partitions = self.clone();
+            let mut producer_ids = producer_ids.clone();
             let write = move || -> Result<_, ErrorCode> {
-                let (image, now_ms) = (partitions.controller.image(), partitions.env.clock.latest_wall_ms());
+                let image = partitions.controller.image();
+                let now_ms = partitions.env.clock.latest_wall_ms();
                 let topic = image.topic_by_id(key.topic_id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
                 let partition = partitions.get_leader(topic, key.index)?;
                 let accounts = partitions.admit_markers(&partition, &image, &mut producer_ids);

@@ -194,7 +194,8 @@ impl Partitions {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         // The caller's metadata image may be stale, and a deleted topic must not be reopened.
-        let (image, settings) = (self.controller.image(), self.settings.current());
+        let image = self.controller.image();
+        let settings = self.settings.current();
         let topic = image.topic_by_id(key.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
         let metadata = topic.partition(key.index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let node_id = self.settings.node_id();
@@ -224,7 +225,8 @@ impl Partitions {
         }
         self.retention_due_ms.lock().remove(&key);
         // The reconciler finds the partition for every image that is published after this check.
-        let (mut open, latest) = (self.open.write(), self.controller.image());
+        let mut open = self.open.write();
+        let latest = self.controller.image();
         let configs = [&image, &latest].map(|image| (image.topic_configs(name.as_str()), image.broker_configs(None)));
         if latest.partition(key.topic_id, key.index) == Some(metadata)
             && configs[0] == configs[1]

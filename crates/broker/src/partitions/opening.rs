@@ -47,7 +47,8 @@ impl Partitions {
             return Err(io(io::Error::other("the data directory has failed")));
         }
         let config = Arc::new(self.topic_config(image, topic.as_str()));
-        let (node_id, now_ms) = (self.settings.node_id(), self.env.clock.latest_wall_ms());
+        let node_id = self.settings.node_id();
+        let now_ms = self.env.clock.latest_wall_ms();
         let replica = replica_options(node_id, metadata, &config);
         if replica.is_some() && !self.dir.check_in_place() {
             // The replica would appear to have lost its files, and would recreate them in the wrong place.
@@ -129,7 +130,8 @@ impl Partitions {
             metadata,
             high_watermark,
         };
-        let (now_ms, checkpoints) = (self.env.clock.monotonic_ms() as i64, self.checkpoints.clone());
+        let now_ms = self.env.clock.monotonic_ms() as i64;
+        let checkpoints = self.checkpoints.clone();
         let partition = Partition::new(params, node_id, now_ms, checkpoints, self.group_commit.clone());
         partition.set_removal_bound(image.removal_bound(key));
         Ok(Some(partition))
@@ -190,7 +192,8 @@ pub(super) fn report_recovery(
     partition: PartitionId,
     recovery: &RecoveryReport,
 ) {
-    let (bytes, offset) = (recovery.truncated_bytes, recovery.truncated_at.map(|offset| offset.0));
+    let bytes = recovery.truncated_bytes;
+    let offset = recovery.truncated_at.map(|offset| offset.0);
     if !recovery.saved_files.is_empty() {
         warn!(%topic, %partition, bytes, offset, saved_to = ?recovery.saved_files,
             "recovery truncated a torn tail in which valid batches followed an invalid one; this is probably disk \

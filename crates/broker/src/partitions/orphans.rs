@@ -40,7 +40,8 @@ impl Partitions {
         let _opening = self.opening.lock();
         self.directories.resume_removals()?;
         self.strays.load()?;
-        let (mut to_recover, mut strays) = (Vec::new(), Vec::new());
+        let mut to_recover = Vec::new();
+        let mut strays = Vec::new();
         for (topic, index) in self.directories.list_partitions()? {
             match image.topic(topic.as_str()).filter(|assigned_topic| self.is_assigned(image, assigned_topic.id, index))
             {
@@ -101,7 +102,8 @@ impl Partitions {
     /// is running.
     pub(super) fn clean_up_orphans(&self, orphans: &[(TopicName, PartitionId)]) -> io::Result<()> {
         for batch in orphans.chunks(ORPHANS_PER_BATCH) {
-            let (_opening, mut strays) = (self.opening.lock(), Vec::new());
+            let _opening = self.opening.lock();
+            let mut strays = Vec::new();
             for (topic, index) in batch {
                 let Some(topic_id) = self.directories.read_topic_id(topic.as_str(), *index)? else { continue };
                 strays.extend(self.handle_orphan(topic, PartitionKey { topic_id, index: *index }));

@@ -48,7 +48,8 @@ impl Readable {
             Readable::Data(partition) => partition.offsets(),
             Readable::Meta(meta) => meta.offsets,
             Readable::System(partition) => {
-                let (log_end, leader_epoch) = (partition.end_offset(), SystemPartition::LEADER_EPOCH);
+                let log_end = partition.end_offset();
+                let leader_epoch = SystemPartition::LEADER_EPOCH;
                 Offsets { high_watermark: log_end, last_stable: log_end, log_start: Offset(0), log_end, leader_epoch }
             }
         }

@@ -179,12 +179,14 @@ pub(crate) async fn recover(
     let started_ms = env.clock.monotonic_ms();
     let tasks = &*env.tasks;
     let aborted = || StartError::Recovery(io::Error::other("a recovery task was aborted before it finished"));
-    let (partitions, image) = (partitions.clone(), controller.cluster_image());
+    let partitions = partitions.clone();
+    let image = controller.cluster_image();
     if !partitions.dir.was_closed_by(previous_epoch) {
         partitions.mark_crashed(partitions.elr_partitions(&image));
     }
 
-    let (sweeper, sweep_image) = (partitions.clone(), image.clone());
+    let sweeper = partitions.clone();
+    let sweep_image = image.clone();
     let sweep_result = blocking(tasks, move || sweeper.sweep(&sweep_image)).await.ok_or_else(aborted)?;
     let SweepResult { to_recover, unrecovered } = sweep_result.map_err(StartError::Recovery)?;
     let queue = Arc::new(RecoveryQueue {

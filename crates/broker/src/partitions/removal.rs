@@ -82,7 +82,8 @@ impl Partitions {
         if self.is_assigned(&self.controller.image(), key.topic_id, key.index) {
             return;
         }
-        let (removed, is_reused) = (open.remove(&key), open.topic_id_of(topic, key.index).is_some());
+        let removed = open.remove(&key);
+        let is_reused = open.topic_id_of(topic, key.index).is_some();
         drop(open);
         removed.inspect(|partition| partition.delete());
         self.retention_due_ms.lock().remove(&key);
@@ -110,7 +111,8 @@ impl Partitions {
     pub(super) fn remove_queued(&self) -> io::Result<()> {
         let _batch = self.removals.batch_lock.lock();
         let batch = self.removals.queue.lock().clone();
-        let (mut with_files, mut result) = (Vec::new(), Ok(()));
+        let mut with_files = Vec::new();
+        let mut result = Ok(());
         for (replica @ (topic, index, topic_id), save_from) in &batch {
             match self.directories.read_topic_id(topic.as_str(), *index) {
                 Err(e) => result = Err(e),

@@ -72,7 +72,8 @@ impl Partitions {
     }
 
     fn maybe_alter_isr(self: &Arc<Self>, partition: &Arc<Partition>) {
-        let (image, max_lag_ms) = (self.controller.image(), self.settings.config().replica_lag_time_max_ms);
+        let image = self.controller.image();
+        let max_lag_ms = self.settings.config().replica_lag_time_max_ms;
         let is_fenced = |id: BrokerId| image.broker(id).is_none_or(|broker| broker.fenced);
         let now_ms = self.env.clock.monotonic_ms() as i64;
         let Some(change) = partition.propose_isr_change(is_fenced, now_ms, max_lag_ms) else { return };

@@ -44,7 +44,8 @@ impl Partitions {
                 while TopicName::new(topic.name()).is_ok_and(|name| self.removals.is_in_progress(&name, index)) {
                     sleep(INITIAL_POLL_INTERVAL * 5).await;
                 }
-                let (partitions, topic) = (self.clone(), topic.clone());
+                let partitions = self.clone();
+                let topic = topic.clone();
                 let opened = blocking_on(&*self.env.tasks, Pool::LogIo, move || lookup(&partitions, &topic, index));
                 opened.await.unwrap_or(Err(ErrorCode::KafkaStorageError))
             }
@@ -85,7 +86,8 @@ impl Partitions {
             && batch.header.has_producer_id()
             && partition.with_producers(|producers| producers.get(batch.header.producer_id).is_none());
         let admitted = is_charged.then(checks.admit).transpose().map(Option::unwrap_or_default);
-        let (partition, transaction) = (partition.clone(), checks.transaction.cloned());
+        let partition = partition.clone();
+        let transaction = checks.transaction.cloned();
         let earliest_ms = checks.earliest_ms;
         let append = move || {
             let admit = || admitted.clone();
@@ -105,7 +107,8 @@ impl Partitions {
         deadline: Instant,
     ) -> Result<Appended, ProduceError> {
         self.wait_for_descriptors(deadline).await?;
-        let (partition, now_ms) = (partition.clone(), self.env.clock.latest_wall_ms());
+        let partition = partition.clone();
+        let now_ms = self.env.clock.latest_wall_ms();
         let append = move || partition.append_restored(&batches, acks, now_ms);
         blocking_on(&*self.env.tasks, Pool::LogIo, append).await.unwrap_or(Err(ProduceError::Closed))
     }

@@ -31,12 +31,15 @@ impl Partitions {
     /// Verifies the checksums of every local replica of a replicated partition at a limited rate, so that corruption is
     /// found while other replicas can still repair it.
     pub(crate) async fn scrub(self: &Arc<Self>) {
-        let (image, node_id) = (self.controller.cluster_image(), self.settings.node_id());
+        let image = self.controller.cluster_image();
+        let node_id = self.settings.node_id();
         let is_replicated =
             |metadata: &chronik_metadata::Partition| metadata.has_replica_on(node_id) && metadata.replicas().len() > 1;
         for topic in image.topics() {
             for (index, _) in topic.indexed_partitions().filter(|(_, metadata)| is_replicated(metadata)) {
-                let (shared, image, topic_id) = (self.clone(), image.clone(), topic.id);
+                let shared = self.clone();
+                let image = image.clone();
+                let topic_id = topic.id;
                 let open = move || shared.get_replica(image.topic_by_id(topic_id)?, index).ok();
                 if let Some(Some(partition)) = blocking_on(&*self.env.tasks, Pool::Background, open).await {
                     self.scrub_partition(&partition).await;

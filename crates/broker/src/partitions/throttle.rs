@@ -66,7 +66,9 @@ impl ReplicationThrottle {
         if rate == i64::MAX {
             return None;
         }
-        let (topic, index, node_id) = (replica.config(), replica.key.index, self.settings.node_id());
+        let topic = replica.config();
+        let index = replica.key.index;
+        let node_id = self.settings.node_id();
         let is_throttled = match self.side {
             ThrottleSide::Leader => topic.throttles_leader(index.0, node_id.0),
             ThrottleSide::Follower => topic.throttles_follower(index.0, node_id.0),

@@ -59,7 +59,8 @@ impl TransactionClient {
         operation: TransactionOperation,
         receipt: Option<Receipt>,
     ) -> Result<TransactionResult, SubmitError> {
-        let (deadline, mut images) = (Instant::now() + OPERATION_TIMEOUT, self.controller.subscribe());
+        let deadline = Instant::now() + OPERATION_TIMEOUT;
+        let mut images = self.controller.subscribe();
         loop {
             if !images.borrow_and_update().supports_transactions() {
                 return Ok(Err(TransactionError::Unsupported));
@@ -124,7 +125,9 @@ impl TransactionClient {
 impl Queue {
     /// Takes the operations for one request. If there are none, returns `None`, and the sending task must exit.
     fn next_request(&mut self) -> Option<(Vec<Submitted>, Vec<Reply>)> {
-        let (mut operations, mut replies, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut operations = Vec::new();
+        let mut replies = Vec::new();
+        let mut bytes = 0;
         while let Some((operation, reply)) = self.operations.pop_front() {
             // The client may have retried an abandoned operation and continued, so it must not run late.
             if reply.is_closed() {

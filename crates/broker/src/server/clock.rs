@@ -75,7 +75,8 @@ impl ClusterClock {
         let is_needed = |image: &Arc<Image>| image.quorum().next().is_some() && image.supports(Feature::ClusterTime);
         // The wait cannot fail, because the metadata log keeps the channel of images open.
         let _ = controller.log().subscribe_cluster().wait_for(is_needed).await;
-        let (mut leaders, mut was_wrong) = (controller.log().subscribe_leader(), false);
+        let mut leaders = controller.log().subscribe_leader();
+        let mut was_wrong = false;
         // A failed log never finds a controller again. If startup replaces the log, it also starts a new task.
         while !controller.log().has_failed() {
             let leader = *leaders.borrow_and_update();

@@ -43,11 +43,13 @@ pub(crate) struct MaintenanceContext {
 /// disk state and the rest of startup may be waiting for disk space.
 pub(crate) fn start_disk_check(broker: &Arc<MaintenanceContext>) {
     let timer = Arc::<SyncTimer>::default();
-    let (shared, checks) = (broker.clone(), timer.clone());
+    let shared = broker.clone();
+    let checks = timer.clone();
     let check_loop = async move {
         loop {
             sleep(CHECK_INTERVAL).await;
-            let (started_ms, checked) = (timer.start(shared.env.clock.monotonic_ms()), shared.clone());
+            let started_ms = timer.start(shared.env.clock.monotonic_ms());
+            let checked = shared.clone();
             blocking_on(&*shared.env.tasks, Pool::DiskCheck, move || check_disk(&checked)).await;
             timer.finish(started_ms, shared.env.clock.monotonic_ms());
         }
@@ -70,7 +72,8 @@ fn has_peers(broker: &MaintenanceContext) -> bool {
 }
 
 fn check_disk(broker: &MaintenanceContext) {
-    let (dir, log) = (&broker.dir, broker.controller.log());
+    let dir = &broker.dir;
+    let log = broker.controller.log();
     let is_in_place = dir.check_in_place();
     if let Some(free_bytes) = log.take_disk_full_free_bytes() {
         dir.record_disk_full(free_bytes);

@@ -38,7 +38,8 @@ fn init(args: &Init) -> Result<(), Failure> {
 }
 
 fn print_instructions(directory: &SecureDir, added: &[Node], is_new: bool) -> io::Result<()> {
-    let (mut out, dir) = (io::stdout().lock(), directory.path().display());
+    let mut out = io::stdout().lock();
+    let dir = directory.path().display();
     if is_new {
         writeln!(
             out,
@@ -92,7 +93,8 @@ fn renew(args: &Renew) -> Result<(), Failure> {
 }
 
 fn print_renewed(dir: &Path, renewed: &[Node]) -> io::Result<()> {
-    let (mut out, dir) = (io::stdout().lock(), dir.display());
+    let mut out = io::stdout().lock();
+    let dir = dir.display();
     for Node { name, address: HostPort { host, .. }, is_local } in renewed {
         match is_local {
             true => writeln!(

@@ -56,7 +56,8 @@ impl Copier<'_> {
         for _ in 0..MAX_ATTEMPTS {
             range.end = range.end.max(range.start);
             let base = previous.and_then(|previous| self.reusable(partition, previous, &range));
-            let (continues, records_before) = (base.is_some(), self.records);
+            let continues = base.is_some();
+            let records_before = self.records;
             let fresh = Partition { start_offset: range.start, end_offset: range.start, ..Partition::default() };
             let copied = self.extend(partition, base.unwrap_or(fresh), range.end).await;
             let files = self.writer.end_partition()?;
@@ -120,7 +121,8 @@ impl Copier<'_> {
         mut end: i64,
     ) -> Result<Option<Partition>, CopyError> {
         let is_incremental = copied.last_batch.is_some();
-        let (mut unconfirmed, mut has_gaps) = (copied.last_batch, false);
+        let mut unconfirmed = copied.last_batch;
+        let mut has_gaps = false;
         while copied.end_offset < end || unconfirmed.is_some() {
             let (offset, last_epoch) = match unconfirmed {
                 Some(batch) => (batch.offset.max(copied.start_offset), -1),

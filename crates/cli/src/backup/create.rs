@@ -80,7 +80,8 @@ async fn write_generation(
     args: &BackupArgs,
     warnings: &mut Warnings,
 ) -> Result<Summary, CliError> {
-    let (started_ms, generation) = (now_ms(), directory.next_generation()?);
+    let started_ms = now_ms();
+    let generation = directory.next_generation()?;
     let settings = match args.scope.includes_settings() {
         true => settings::read(session, warnings).await?,
         false => Settings::default(),
@@ -97,10 +98,11 @@ async fn write_generation(
     }
     wait_for_transactions(session, &mut sources, args, warnings).await?;
 
-    let (writer, progress) = (directory.start_generation(generation)?, Progress::bar("copying", 0));
+    let writer = directory.start_generation(generation)?;
+    let progress = Progress::bar("copying", 0);
     let mut copier = Copier { session, writer, progress, warnings, records: 0 };
-    let (mut topics, mut report) =
-        (Vec::new(), Report::new(&["topic", "partitions", "bytes", "new_records", "new_bytes"]));
+    let mut topics = Vec::new();
+    let mut report = Report::new(&["topic", "partitions", "bytes", "new_records", "new_bytes"]);
     for (source, starts) in start_offsets(&mut copier, &sources).await? {
         copier.records = 0;
         let copied = copy_topic(&mut copier, source, &starts).await;
@@ -108,7 +110,8 @@ async fn write_generation(
         let offsets = committed.remove(&topic.name).unwrap_or_default();
         add_committed_offsets(&mut topic, offsets, copier.warnings);
         let new_bytes = total_bytes(topic.files().filter(|file| file.generation == generation));
-        let (partitions, bytes) = (topic.partitions.len(), total_bytes(topic.files()));
+        let partitions = topic.partitions.len();
+        let bytes = total_bytes(topic.files());
         report.add_row(vec![
             json!(topic.name),
             json!(partitions),
@@ -127,7 +130,8 @@ async fn write_generation(
     let mut stored = warnings.clone();
     warn_about(&mut stored, "it has no users, ACLs or quotas, and only these topics", &args.scope.topic);
     warn_about(&mut stored, "it leaves out these topics", &args.scope.exclude_topic);
-    let (cluster_id, format) = (session.cluster_id.clone(), format::VERSION);
+    let cluster_id = session.cluster_id.clone();
+    let format = format::VERSION;
     let manifest = Manifest { format, generation, cluster_id, started_ms, topics, settings, warnings: stored };
     writer.commit(&manifest)?;
     let conclusion = format!("Wrote generation {generation} to {}.", args.dir.display());
@@ -181,7 +185,8 @@ async fn wait_for_transactions(
     args: &BackupArgs,
     warnings: &mut Warnings,
 ) -> Result<(), CliError> {
-    let (deadline, mut blocked) = (Instant::now() + args.transaction_wait, Vec::new());
+    let deadline = Instant::now() + args.transaction_wait;
+    let mut blocked = Vec::new();
     for Source { info, ends, .. } in sources {
         let stable = loop {
             let stable = match session.offsets(info, all_partitions(info), LAST_STABLE).await {
@@ -228,7 +233,8 @@ async fn start_offsets<'a>(
 
 async fn copy_topic(copier: &mut Copier<'_>, source: &Source<'_>, starts: &[i64]) -> Result<Topic, CopyError> {
     let Source { info, ends, previous } = source;
-    let (mut configs, mut inherited) = (Configs::new(), Configs::new());
+    let mut configs = Configs::new();
+    let mut inherited = Configs::new();
     for entry in copier.session.topic_configs(info).await? {
         let Some(value) = entry.value.filter(|_| !THROTTLE_KEYS.contains(&entry.name.as_str())) else { continue };
         if entry.source == TOPIC_CONFIG_SOURCE {
@@ -239,7 +245,9 @@ async fn copy_topic(copier: &mut Copier<'_>, source: &Source<'_>, starts: &[i64]
     }
     // A partition has additional replicas during a reassignment.
     let replicas = info.partitions.iter().map(|partition| partition.replicas.len()).min().unwrap_or(1);
-    let (name, id, replication_factor) = (info.name.clone(), encode_id(info.id), replicas as i16);
+    let name = info.name.clone();
+    let id = encode_id(info.id);
+    let replication_factor = replicas as i16;
     let mut topic = Topic { name, id, replication_factor, configs, inherited, partitions: Vec::new() };
     let is_compacted = topic.has_cleanup_policy("compact");
     for (index, (start, end)) in starts.iter().zip(ends).enumerate() {

@@ -123,7 +123,8 @@ impl Directory {
 
     /// Returns the batches of a partition that end after its start offset.
     pub fn batches<'a>(&'a self, partition: &'a Partition) -> Batches<'a> {
-        let (files, position) = (partition.files.iter(), partition.start_offset);
+        let files = partition.files.iter();
+        let position = partition.start_offset;
         Batches { directory: self, files, open: None, ahead: VecDeque::new(), position }
     }
 
@@ -145,7 +146,8 @@ impl Directory {
 
     /// Deletes the record files and the temporary manifests of the runs that did not complete their generations.
     pub fn remove_incomplete(&self) -> Result<(), CliError> {
-        let (latest, with_records) = (self.generations()?.pop().unwrap_or(0), self.record_generations()?);
+        let latest = self.generations()?.pop().unwrap_or(0);
+        let with_records = self.record_generations()?;
         for generation in names(&self.path)?.iter().filter_map(|name| temporary_generation(name)) {
             if generation > latest && with_records.contains(&generation) {
                 self.remove_files(generation, &BTreeSet::new())?;

@@ -44,7 +44,8 @@ pub async fn compare(
     range: Range<i64>,
     mode: Match,
 ) -> Result<Option<u64>, CliError> {
-    let (mut position, mut matched) = (range.start, 0);
+    let mut position = range.start;
+    let mut matched = 0;
     batches.advance(position);
     while position < range.end {
         let fetched = session.fetch(partition, position, -1).await;
@@ -87,7 +88,8 @@ pub async fn write(
     progress: &Progress,
 ) -> Result<u64, CliError> {
     let failed = |e: ClientError| cannot(&format!("restore {partition}"), &e);
-    let (mut records, mut deadline) = (0, Instant::now() + session.timeout);
+    let mut records = 0;
+    let mut deadline = Instant::now() + session.timeout;
     let mut max_batches = MAX_BATCHES;
     batches.advance(position);
     while position < saved.end_offset {
@@ -142,7 +144,9 @@ pub async fn write(
 /// Encodes as many offsets from the start of `range` as fit in one request, and returns the offset after them.
 fn build_request(batches: &mut Batches<'_>, range: Range<i64>, max_batches: usize) -> Result<(Bytes, i64), CliError> {
     let limit = range.end.min(range.start + MAX_OFFSETS);
-    let (mut request, mut next, mut index) = (Vec::new(), range.start, 0);
+    let mut request = Vec::new();
+    let mut next = range.start;
+    let mut index = 0;
     for _ in 0..max_batches {
         let upcoming = batches.get(index)?;
         let gap_end = upcoming.as_ref().map_or(limit, |batch| batch.header.base_offset.0.min(limit));

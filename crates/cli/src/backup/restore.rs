@@ -75,12 +75,14 @@ pub async fn run(args: &RestoreArgs, warnings: &mut Warnings) -> Result<Summary,
             _ if args.dry_run => (None, "would restore"),
             _ => (Some(restore_records(&mut session, &directory, topic, target, &progress).await?), "restored"),
         };
-        let (partitions, replicas) = (topic.partitions.len(), topic.replication_factor);
+        let partitions = topic.partitions.len();
+        let replicas = topic.replication_factor;
         report.add_row(vec![json!(topic.name), json!(partitions), json!(replicas), json!(records), json!(result)]);
     }
     drop(progress);
 
-    let (generation, started) = (manifest.generation, format_utc(manifest.started_ms));
+    let generation = manifest.generation;
+    let started = format_utc(manifest.started_ms);
     let mut counts = Counts::default();
     let mut conclusion = format!("Generation {generation} from {started} can be restored. Nothing was changed.");
     if !args.dry_run {
@@ -144,7 +146,8 @@ async fn plan(
     args: &RestoreArgs,
 ) -> Result<Vec<Target>, CliError> {
     let topology = session.topology().await?;
-    let (mut targets, brokers) = (Vec::new(), topology.brokers.len());
+    let mut targets = Vec::new();
+    let brokers = topology.brokers.len();
     for topic in topics {
         if let Some(info) = topology.topics.get(&topic.name) {
             targets.push(inspect(session, directory, topic, info).await?);
@@ -188,7 +191,8 @@ async fn inspect(
     }
     let starts = session.offsets(info, all_partitions(info), LOG_START).await.map_err(failed)?;
     let ends = session.offsets(info, all_partitions(info), HIGH_WATERMARK).await.map_err(failed)?;
-    let (mut positions, mut matched) = (Vec::new(), 0);
+    let mut positions = Vec::new();
+    let mut matched = 0;
     for ((index, saved), (start, end)) in (0..).zip(&topic.partitions).zip(starts.into_iter().zip(ends)) {
         let mut batches = directory.batches(saved);
         let (range, mode) = match is_staged {
@@ -272,7 +276,8 @@ async fn restore_records(
             (staged, vec![0; topic.partitions.len()])
         }
     };
-    let (mut records, mut starts) = (0, Vec::new());
+    let mut records = 0;
+    let mut starts = Vec::new();
     for ((index, saved), position) in (0..).zip(&topic.partitions).zip(positions) {
         let partition = PartitionRef { topic: &info, index };
         progress.add((position - saved.start_offset).max(0).unsigned_abs());
@@ -317,7 +322,9 @@ async fn restore_committed_offsets(
             ends.insert(key, saved.end_offset);
         }
     }
-    let (mut changed, mut kept, mut replaced) = (0, BTreeSet::new(), BTreeSet::new());
+    let mut changed = 0;
+    let mut kept = BTreeSet::new();
+    let mut replaced = BTreeSet::new();
     for (group, mut offsets) in groups {
         let group = group.as_str();
         let action = format!("restore the committed offsets of group {group}, which must have no members");

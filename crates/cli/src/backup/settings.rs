@@ -124,7 +124,8 @@ pub async fn existing_users(session: &mut Session) -> Result<Users, CliError> {
         match session.client.export_credentials().await {
             Ok(exported) => {
                 for StoredCredential { user, mechanism, iterations, salt, keys } in exported {
-                    let (salt, keys) = (BASE64.encode(salt), BASE64.encode(keys));
+                    let salt = BASE64.encode(salt);
+                    let keys = BASE64.encode(keys);
                     let credential = Credential { user: user.clone(), mechanism, iterations, salt, keys };
                     users.entry(user).or_default().extend(Some(credential).filter(|c| !c.keys.is_empty()));
                 }
@@ -291,7 +292,8 @@ fn decode_acl(saved: &Acl) -> Option<AclBinding> {
 }
 
 fn decode_credential(saved: &Credential) -> Option<StoredCredential> {
-    let (salt, keys) = (BASE64.decode(&saved.salt).ok()?.into(), BASE64.decode(&saved.keys).ok()?.into());
+    let salt = BASE64.decode(&saved.salt).ok()?.into();
+    let keys = BASE64.decode(&saved.keys).ok()?.into();
     Some(StoredCredential {
         user: saved.user.clone(),
         mechanism: saved.mechanism,

@@ -274,7 +274,8 @@ async fn run_group_loop(
     member.subscribe(topics.names(reader.client).await?);
     member.join(reader.client).await?;
     reader.apply_assignment(member).await?;
-    let (mut last_commit, mut last_refresh) = (Instant::now(), Instant::now());
+    let mut last_commit = Instant::now();
+    let mut last_refresh = Instant::now();
     while !reader.is_done() {
         reader.poll_and_print(print).await?;
         if last_commit.elapsed() >= COMMIT_INTERVAL {

@@ -237,7 +237,9 @@ impl<'a> Reader<'a> {
         }
         let fetched = self.fetcher.poll(self.client).await?;
         let mut out = BufWriter::new(io::stdout().lock());
-        let (mut printed, mut read_to, mut out_of_range) = (0, Vec::new(), Vec::new());
+        let mut printed = 0;
+        let mut read_to = Vec::new();
+        let mut out_of_range = Vec::new();
         for part in fetched {
             let tp = (part.topic, part.partition);
             let records = match part.result {

@@ -62,7 +62,8 @@ impl Bundle {
         describe: impl AsyncFn(&mut Client, &str) -> Result<Value, ClientError>,
     ) {
         let Ok(items) = items.inspect_err(|e| self.add_missing(name, e)) else { return };
-        let (started, mut described) = (Instant::now(), Map::new());
+        let started = Instant::now();
+        let mut described = Map::new();
         for item in items {
             let result = match started.elapsed() < self.timeout.saturating_mul(SERIES_TIMEOUT_FACTOR) {
                 true => match describe(client, &item).await {

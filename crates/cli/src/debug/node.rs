@@ -17,7 +17,8 @@ use super::cluster::config_json;
 
 /// Adds the node's files, using a `client` that bootstraps from the node. Returns its `http.listener`, if known.
 pub async fn collect(bundle: &Bundle, mut client: Client, node: &NodeInfo) -> Option<String> {
-    let (client, id) = (&mut client, node.id);
+    let client = &mut client;
+    let id = node.id;
     let name = |file: &str| format!("nodes/{id}/{file}");
     match client.broker(id).await {
         Ok(connection) => bundle.add_json(&name("versions.json"), versions_json(connection.versions())),
@@ -43,7 +44,9 @@ pub async fn collect(bundle: &Bundle, mut client: Client, node: &NodeInfo) -> Op
 }
 
 fn versions_json(versions: &ApiVersionsResponse) -> Value {
-    let (mut apis, mut supported, mut finalized) = (Map::new(), Map::new(), Map::new());
+    let mut apis = Map::new();
+    let mut supported = Map::new();
+    let mut finalized = Map::new();
     for v in &versions.api_keys {
         let name = api::by_key(v.api_key).map_or(v.api_key.to_string(), |api| api.name.to_owned());
         apis.insert(name, json!([v.min_version, v.max_version]));

@@ -90,7 +90,8 @@ impl Demo {
         let missing = TOPICS.iter().filter(|topic| existing.iter().all(|(name, _)| name != topic.name));
         let missing: Vec<NewTopic> = missing.map(DemoTopic::to_new_topic).collect();
         let results = if missing.is_empty() { Vec::new() } else { self.client.create_topics(&missing, false).await? };
-        let (mut topics, mut rejection) = (Vec::new(), None);
+        let mut topics = Vec::new();
+        let mut rejection = None;
         for topic in TOPICS {
             let is_new = match results.iter().find(|(name, _)| name == topic.name) {
                 Some((name, Err(e))) if !e.is(ErrorCode::TopicAlreadyExists) => {
@@ -134,7 +135,8 @@ impl Demo {
 
 /// Returns a new client with the address and credentials of `template`.
 fn client_named(template: &Client, client_id: &str) -> Client {
-    let (client_id, request_timeout) = (client_id.to_owned(), REQUEST_TIMEOUT);
+    let client_id = client_id.to_owned();
+    let request_timeout = REQUEST_TIMEOUT;
     template.reconfigured(ClientOptions { client_id, request_timeout, ..template.options().clone() })
 }
 

@@ -190,8 +190,10 @@ struct Purchase {
 impl Purchase {
     fn of_order(number: u64) -> Self {
         let random = Random::from_seed(!number);
-        let ((product, price_cents), quantity) = (pick(&random, PRODUCTS), pick(&random, &[1, 1, 1, 2, 3]));
-        let (customer, trace_id) = (random.next_u64() % CUSTOMERS, format!("{:016x}", random.next_u64()));
+        let (product, price_cents) = pick(&random, PRODUCTS);
+        let quantity = pick(&random, &[1, 1, 1, 2, 3]);
+        let customer = random.next_u64() % CUSTOMERS;
+        let trace_id = format!("{:016x}", random.next_u64());
         Purchase { customer, product, quantity, total_cents: price_cents * quantity, trace_id }
     }
 }
@@ -223,7 +225,8 @@ fn page_view(_: u64, random: &Random) -> DemoRecord {
         0 => pick(random, &["/", "/", "/search", "/cart", "/checkout"]).to_owned(),
         _ => format!("/products/{}", pick(random, PRODUCTS).0),
     };
-    let (device, load_ms) = (pick(random, &["desktop", "phone", "phone", "tablet"]), 40 + random.next_u64() % 400);
+    let device = pick(random, &["desktop", "phone", "phone", "tablet"]);
+    let load_ms = 40 + random.next_u64() % 400;
     let value = format!(r#"{{"path":"{path}","device":"{device}","load_ms":{load_ms}}}"#);
     DemoRecord::text(Some(format!("session-{:03x}", random.next_u64() % 0x1000)), value)
 }
@@ -240,13 +243,16 @@ fn customer(sequence: u64, random: &Random) -> DemoRecord {
     if sequence % 40 == 39 {
         return DemoRecord { key, value: None, headers: vec![("reason", "account closed".to_owned())] };
     }
-    let (name, country, points) = (NAMES[id as usize % NAMES.len()], country(id), random.next_u64() % 5_000);
+    let name = NAMES[id as usize % NAMES.len()];
+    let country = country(id);
+    let points = random.next_u64() % 5_000;
     let email = format!("customer-{id}@example.com");
     DemoRecord::text(key, format!(r#"{{"name":"{name}","email":"{email}","country":"{country}","points":{points}}}"#))
 }
 
 fn log_line(_: u64, random: &Random) -> DemoRecord {
-    let (product, ms) = (pick(random, PRODUCTS).0, 3 + random.next_u64() % 120);
+    let product = pick(random, PRODUCTS).0;
+    let ms = 3 + random.next_u64() % 120;
     let line = match random.next_u64() % 100 {
         0 => format!("ERROR payment-gateway: the card issuer did not respond within {} ms", 5_000 + ms),
         1..=5 => format!("WARN  checkout-service: only {} units of {product} are in stock", 2 + ms % 8),

@@ -138,7 +138,8 @@ impl Monitor<'_> {
         let ends = all.filter_map(|p| Some((lagging_position(p)?, *p.end.as_ref().ok()?)));
         self.times.look_up(client, ends.collect()).await;
         let columns = &COLUMNS[..COLUMNS.len() - usize::from(!self.args.watch)];
-        let (mut report, mut stuck) = (Report::new(columns), Vec::new());
+        let mut report = Report::new(columns);
+        let mut stuck = Vec::new();
         let previous = std::mem::take(&mut self.standstills);
         for (name, group) in &groups {
             let (group, progress) = match group {

@@ -136,7 +136,8 @@ async fn add(client: &mut Client, args: &Args, requested: AclsByPattern) -> Resu
 
 async fn remove(client: &mut Client, args: &Args, requested: AclsByPattern) -> Result<(), CliError> {
     for (pattern, entries) in requested {
-        let (description, base_filter) = (pattern_text(&pattern), pattern_filter(&pattern));
+        let description = pattern_text(&pattern);
+        let base_filter = pattern_filter(&pattern);
         let (question, filters) = if entries.is_empty() {
             (
                 format!("Are you sure you want to delete all ACLs for resource filter `{description}`? (y/n)"),
@@ -224,7 +225,8 @@ fn pattern_text(pattern: &ResourcePattern) -> String {
 fn entry_lines(entries: &BTreeSet<AccessControlEntry>) -> String {
     let text = |entry: &AccessControlEntry| {
         let AccessControlEntry { principal, host, operation, permission } = entry;
-        let (operation, permission) = (operation.name(), permission.name());
+        let operation = operation.name();
+        let permission = permission.name();
         format!("\t(principal={principal}, host={host}, operation={operation}, permissionType={permission})\n")
     };
     entries.iter().map(text).collect()
@@ -333,6 +335,7 @@ impl Args {
 }
 
 fn cluster_pattern() -> ResourcePattern {
-    let (resource_type, pattern_type) = (ResourceType::Cluster, PatternType::Literal);
+    let resource_type = ResourceType::Cluster;
+    let pattern_type = PatternType::Literal;
     ResourcePattern { resource_type, pattern_type, name: CLUSTER_NAME.into() }
 }

@@ -125,7 +125,8 @@ fn dynamic_source(resource: &Resource) -> i8 {
 
 async fn describe(client: &mut Client, args: &Args, resource: &Resource) -> Result<(), CliError> {
     let entries = crate::config::describe_existing(client, resource, None).await?;
-    let (noun, name) = (entity_label(resource.kind), &resource.name);
+    let noun = entity_label(resource.kind);
+    let name = &resource.name;
     let source_id = dynamic_source(resource);
     let is_set = entries.iter().any(|entry| entry.source == source_id);
     if resource.kind == ResourceType::Group && !is_set && !client.list_groups().await?.iter().any(|g| g.group == *name)
@@ -149,7 +150,9 @@ fn entry_line(entry: &ConfigEntry) -> String {
         format!("{}:{name}={}", config_source_name(*source), value(text))
     };
     let synonyms = entry.synonyms.iter().map(synonym).collect::<Vec<_>>().join(", ");
-    let (name, text, sensitive) = (&entry.name, value(&entry.value), entry.sensitive);
+    let name = &entry.name;
+    let text = value(&entry.value);
+    let sensitive = entry.sensitive;
     format!("  {name}={text} sensitive={sensitive} synonyms={{{synonyms}}}")
 }
 

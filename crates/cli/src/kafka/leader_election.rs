@@ -79,7 +79,9 @@ pub async fn run(mut args: Args) -> Result<(), CliError> {
 
 fn print_results(election: ElectionType, results: &[PartitionResult]) -> Result<(), CliError> {
     let election = format!("{election:?}").to_uppercase();
-    let (mut elected, mut not_needed, mut failures) = (Vec::new(), Vec::new(), Vec::new());
+    let mut elected = Vec::new();
+    let mut not_needed = Vec::new();
+    let mut failures = Vec::new();
     for (topic, partition, result) in results {
         let name = format!("{topic}-{partition}");
         match result {

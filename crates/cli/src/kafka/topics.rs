@@ -206,7 +206,8 @@ async fn describe(client: &mut Client, args: &Args, topic: &TopicInfo) -> Result
     }
     if !is_filtered {
         let factor = topic.partitions.first().map_or(0, |p| p.replicas.len());
-        let (id, count) = (encode_id(topic.id), topic.partitions.len());
+        let id = encode_id(topic.id);
+        let count = topic.partitions.len();
         print_line(&format!(
             "Topic: {}\tTopicId: {id}\tPartitionCount: {count}\tReplicationFactor: {factor}\tConfigs: {}",
             topic.name,
@@ -233,7 +234,9 @@ async fn describe(client: &mut Client, args: &Args, topic: &TopicInfo) -> Result
 fn partition_line(topic: &str, p: &PartitionInfo) -> String {
     let ids = |ids: &[i32]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let leader = if p.leader < 0 { "none".to_owned() } else { p.leader.to_string() };
-    let (index, replicas, isr) = (p.index, ids(&p.replicas), ids(&p.isr));
+    let index = p.index;
+    let replicas = ids(&p.replicas);
+    let isr = ids(&p.isr);
     format!(
         "\tTopic: {topic}\tPartition: {index}\tLeader: {leader}\tReplicas: {replicas}\tIsr: {isr}\tElr: \
          \tLastKnownElr: "

@@ -101,7 +101,8 @@ impl Drain {
             self.cancel_reassignments(client, &mut report).await?;
             return report.print(output);
         }
-        let (mut changes, mut progress) = (Changes::default(), CopyProgress::new());
+        let mut changes = Changes::default();
+        let mut progress = CopyProgress::new();
         let mut remaining = self.move_and_wait(client, &mut changes, &mut progress).await?;
         let hosts = self.hosts(client, &remaining).await?;
         for node in &nodes {
@@ -158,7 +159,8 @@ impl Drain {
         changes: &mut Changes,
         progress: &mut CopyProgress,
     ) -> Result<Remaining, ClientError> {
-        let (started, mut planned_with_leaderless) = (Instant::now(), usize::MAX);
+        let started = Instant::now();
+        let mut planned_with_leaderless = usize::MAX;
         loop {
             let mut moving = client.reassignments().await?;
             moving.retain(|moving| !self.keep_replicas && moving.removing.iter().any(|id| self.ids.contains(id)));
@@ -241,7 +243,8 @@ impl Drain {
     ) {
         let leaving = remaining.moving.iter().filter(|moving| moving.removing.contains(&id));
         let leaving: BTreeSet<_> = leaving.map(Reassignment::key).collect();
-        let (mut follower_count, mut movable_count) = (0, 0);
+        let mut follower_count = 0;
+        let mut movable_count = 0;
         for (topic, partition) in partitions(&remaining.metadata).filter(|(_, p)| p.replicas.contains(&id)) {
             let cells = partition_cells(id, topic, partition.index);
             let reason = match partition.replicas.len() {

@@ -54,7 +54,8 @@ pub async fn run(args: Args) -> Result<(), CliError> {
 }
 
 async fn list(client: &mut Client, output: Output) -> Result<(), CliError> {
-    let (quorum, nodes) = (quorum(client).await?, client.nodes().await?);
+    let quorum = quorum(client).await?;
+    let nodes = client.nodes().await?;
     let metadata = client.metadata(None, false).await?;
     let columns =
         &["node", "host", "port", "rack", "role", "controller", "state", "log_end_offset", "lag", "leads", "replicas"];

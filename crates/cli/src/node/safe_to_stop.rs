@@ -49,7 +49,8 @@ impl SafeToStop {
 
     /// Returns one failed row for each consequence of stopping the node.
     async fn check(&self, client: &mut Client) -> Result<Report, CliError> {
-        let (quorum, nodes) = (super::quorum(client).await?, client.nodes().await?);
+        let quorum = super::quorum(client).await?;
+        let nodes = client.nodes().await?;
         if nodes.iter().all(|node| node.id != self.id) && quorum.members.iter().all(|member| member.node_id != self.id)
         {
             let id = self.id;
@@ -67,7 +68,8 @@ impl SafeToStop {
         if quorum.members.len() > 1 && !keeps_majority(&voters, BrokerId(self.id)) {
             report.add_failure(vec![json!("__meta"), json!(0)], &format!("the cluster {MAJORITY_LOST}"));
         }
-        let (metadata, moving) = (client.metadata(None, false).await?, client.reassignments().await?);
+        let metadata = client.metadata(None, false).await?;
+        let moving = client.reassignments().await?;
         // Metadata omits the topics that the user may not describe, but DescribeLogDirs does not.
         let visible: BTreeSet<_> = metadata.valid_topics().map(|topic| &topic.name).collect();
         let stored = timeout(NODE_QUERY_TIMEOUT, log_sizes(client, self.id)).await.unwrap_or_default();

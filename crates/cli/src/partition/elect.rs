@@ -125,7 +125,8 @@ impl Elect {
         let election = if self.unclean { ElectionType::Unclean } else { ElectionType::Preferred };
         let is_transient =
             |e: &ApiError| e.is(ErrorCode::RequestTimedOut) || e.is(ErrorCode::EligibleLeadersNotAvailable);
-        let (mut results, mut deadline) = (Results::new(), Instant::now() + SETTLE_TIMEOUT);
+        let mut results = Results::new();
+        let mut deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
             let mut remaining = Vec::new();
             for (topic, partition, result) in client.elect_leaders(election, pending.as_deref()).await? {

@@ -29,7 +29,8 @@ enum Command {
 }
 
 pub async fn run(args: Args) -> Result<(), CliError> {
-    let (client, output) = (&mut args.common.client()?, args.common.output);
+    let client = &mut args.common.client()?;
+    let output = args.common.output;
     match args.command {
         Command::Elect(elect) => elect.run(client, output).await,
         Command::Reassign(reassign) => reassign.run(client, output).await,

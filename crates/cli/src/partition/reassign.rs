@@ -59,7 +59,8 @@ impl Reassign {
         let metadata = controller_metadata(client).await?;
         let running: Vec<_> = metadata.brokers.iter().map(|broker| broker.id).collect();
         let topics: BTreeMap<_, _> = metadata.valid_topics().map(|topic| (&topic.name, topic)).collect();
-        let (mut targets, mut rows) = (Vec::new(), Vec::new());
+        let mut targets = Vec::new();
+        let mut rows = Vec::new();
         for (topic, index) in selected {
             let name = vec![json!(topic), json!(index)];
             let partitions = topics.get(&topic).map_or(&[][..], |topic| &topic.partitions);

@@ -71,7 +71,8 @@ pub async fn wait(
     awaited: Option<BTreeSet<TopicPartition>>,
     timeout: Duration,
 ) -> Result<Vec<Reassignment>, ClientError> {
-    let (started, mut progress) = (Instant::now(), CopyProgress::new());
+    let started = Instant::now();
+    let mut progress = CopyProgress::new();
     loop {
         let is_over = started.elapsed() >= timeout;
         match client.reassignments().await {

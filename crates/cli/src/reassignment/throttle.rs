@@ -70,7 +70,8 @@ pub async fn set(client: &mut Client, rate: i64, targets: &[ReassignmentTarget])
         let [sources, destinations] = moves.entry(key).or_insert_with(|| [replicas.to_vec(), Vec::new()]);
         *destinations = without(target, sources);
     }
-    let (mut topics, mut nodes) = (BTreeMap::<_, [Vec<String>; 2]>::new(), BTreeSet::new());
+    let mut topics = BTreeMap::<_, [Vec<String>; 2]>::new();
+    let mut nodes = BTreeSet::new();
     for ((topic, partition), sides) in moves.into_iter().filter(|(_, [_, destinations])| !destinations.is_empty()) {
         for (list, ids) in topics.entry(topic).or_default().iter_mut().zip(sides) {
             list.extend(ids.iter().map(|id| format!("{partition}:{id}")));

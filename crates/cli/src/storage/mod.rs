@@ -175,7 +175,8 @@ fn check_partition(
     progress: &Progress,
     report: &mut Report,
 ) -> Result<(), CliError> {
-    let (mut batches, mut record_count) = (0u64, 0u64);
+    let mut batches = 0u64;
+    let mut record_count = 0u64;
     let mut end = partition.segments.first().map_or(0, |segment| segment.base_offset);
     let mut finding = Value::from("good");
     let name = vec![json!(partition.topic), json!(partition.partition)];

@@ -290,8 +290,8 @@ fn describe_table(
     let configs = configs.iter().map(|(key, value)| format!("{key}={}", crate::report::format_cell(value)));
     let configs = configs.collect::<Vec<_>>().join(",");
     let configs = if configs.is_empty() { "-".to_owned() } else { configs };
-    let (id, [size, disk_usage]) =
-        (encode_id(topic.id), [sizes.topic(topic), sizes.disk_usage(topic)].map(format_size));
+    let id = encode_id(topic.id);
+    let [size, disk_usage] = [sizes.topic(topic), sizes.disk_usage(topic)].map(format_size);
     print_line(&format!("{}  id {id}  size {size}  disk usage {disk_usage}  configs {configs}", topic.name))?;
     let columns = &["partition", "leader", "epoch", "replicas", "isr", "offline", "adding", "removing", "size_bytes"];
     let mut report = Report::new(columns).with_size_units();
@@ -428,7 +428,8 @@ pub async fn resolve_partitions(
     if names.is_empty() {
         selectors = metadata.valid_topics().map(|topic| (topic.name.clone(), None)).collect();
     }
-    let (mut resolved, mut failed) = (Vec::new(), Vec::new());
+    let mut resolved = Vec::new();
+    let mut failed = Vec::new();
     for (topic, partition) in selectors {
         let topic_metadata = metadata.topics.iter().find(|(name, _)| *name == topic).map(|(_, topic)| topic);
         match (topic_metadata, partition) {

@@ -60,7 +60,8 @@ async fn explain_missing(client: &mut Client, name: &str) -> Result<ApiError, Cl
 }
 
 fn explain(assignment: &Assignment, index: usize, obstacle: Obstacle, factor: usize) -> ApiError {
-    let ((_, partition), offline) = (&assignment.names[index], assignment.offline_replicas(index));
+    let (_, partition) = &assignment.names[index];
+    let offline = assignment.offline_replicas(index);
     let (code, mut message) = if obstacle == Obstacle::TooFewNodes {
         let nodes = assignment.partitions[index].replicas.len() - offline.len() + assignment.spare_nodes(index);
         let message =

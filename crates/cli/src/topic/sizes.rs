@@ -21,7 +21,8 @@ impl ReplicaSizes {
             |broker: &BrokerInfo| query_broker(client.for_broker(broker.id, &broker.address), broker.id, metadata);
         let responses = join_all(metadata.brokers.iter().map(query));
         async move {
-            let (mut sizes, mut warnings) = (ReplicaSizes::default(), Vec::new());
+            let mut sizes = ReplicaSizes::default();
+            let mut warnings = Vec::new();
             for (broker, response) in metadata.brokers.iter().zip(responses.await) {
                 match response {
                     Ok(dirs) => sizes.add(broker.id, dirs),

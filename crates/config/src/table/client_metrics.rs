@@ -12,7 +12,9 @@ const fn client_metrics(
     validator: Validator,
     doc: &'static str,
 ) -> Key {
-    let (scope, update_mode, importance) = (Scope::ClientMetrics, UpdateMode::ClusterWide, Medium);
+    let scope = Scope::ClientMetrics;
+    let update_mode = UpdateMode::ClusterWide;
+    let importance = Medium;
     Key {
         name,
         config_type,

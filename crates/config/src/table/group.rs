@@ -15,7 +15,9 @@ const fn group(
     synonyms: &'static [&'static str],
     doc: &'static str,
 ) -> Key {
-    let (scope, update_mode, importance) = (Scope::Group, UpdateMode::ClusterWide, Medium);
+    let scope = Scope::Group;
+    let update_mode = UpdateMode::ClusterWide;
+    let importance = Medium;
     Key {
         name,
         config_type,

@@ -120,7 +120,9 @@ const fn broker(
     update_mode: UpdateMode,
     doc: &'static str,
 ) -> Key {
-    let (scope, synonyms, status) = (Scope::Broker, &[] as &[&str], SupportStatus::Ignored);
+    let scope = Scope::Broker;
+    let synonyms = &[] as &[&str];
+    let status = SupportStatus::Ignored;
     Key { name, config_type, default, validator, scope, update_mode, synonyms, importance, status, doc }
 }
 
@@ -132,7 +134,9 @@ const fn topic(
     synonyms: &'static [&'static str],
     doc: &'static str,
 ) -> Key {
-    let (scope, update_mode, importance) = (Scope::Topic, UpdateMode::ClusterWide, Importance::Medium);
+    let scope = Scope::Topic;
+    let update_mode = UpdateMode::ClusterWide;
+    let importance = Importance::Medium;
     Key {
         name,
         config_type,

@@ -126,7 +126,8 @@ impl ClassicGroup {
     }
 
     fn check_join(&self, join: &JoinRequest) -> Result<(), ErrorCode> {
-        let (min_ms, max_ms) = (self.settings.min_session_timeout_ms, self.settings.max_session_timeout_ms);
+        let min_ms = self.settings.min_session_timeout_ms;
+        let max_ms = self.settings.max_session_timeout_ms;
         if join.session_timeout_ms < min_ms || join.session_timeout_ms > max_ms {
             return Err(ErrorCode::InvalidSessionTimeout);
         }

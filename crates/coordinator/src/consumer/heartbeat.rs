@@ -306,7 +306,8 @@ impl ConsumerGroup {
             heartbeat_interval_ms = heartbeat_interval_ms.min(PENDING_WORK_HEARTBEAT_INTERVAL_MS);
         }
         let Some(member) = self.members.get_mut(member_id) else {
-            let (member_id, member_epoch) = (member_id.to_owned(), request.member_epoch);
+            let member_id = member_id.to_owned();
+            let member_epoch = request.member_epoch;
             return HeartbeatResult { member_id, member_epoch, heartbeat_interval_ms, assignment: None };
         };
         member.session_deadline_ms = view.now_ms + i64::from(view.settings.session_timeout_ms);
@@ -341,7 +342,8 @@ pub(super) fn unknown_member(member_id: &str) -> ConsumerGroupError {
 /// Checks the request's member epoch. The previous epoch is also accepted, because the response with the new epoch may
 /// have been lost, but only if the member reports no partitions outside its current assignment.
 fn check_epoch(member: &Member, request: &Heartbeat) -> Result<(), ConsumerGroupError> {
-    let (epoch, current_epoch) = (request.member_epoch, member.epoch);
+    let epoch = request.member_epoch;
+    let current_epoch = member.epoch;
     if request.is_join() || epoch == current_epoch {
         return Ok(());
     }

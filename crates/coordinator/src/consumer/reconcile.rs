@@ -45,7 +45,8 @@ impl ConsumerGroup {
             partitions.filter(|_| self.subscriptions.includes(view, member, *topic_id))
         };
         let mut next = member.clone();
-        let (mut kept, mut revoking) = (AssignmentWithEpochs::new(), AssignmentWithEpochs::new());
+        let mut kept = AssignmentWithEpochs::new();
+        let mut revoking = AssignmentWithEpochs::new();
         for (topic_id, partitions) in &member.assigned {
             let targeted = target_of(topic_id);
             for (partition, epoch) in partitions {

@@ -60,7 +60,8 @@ impl ConsumerGroup {
             ..ConsumerGroup::default()
         };
         for stored in stored.members() {
-            let (member_id, member) = (stored.member_id.clone(), restored(view, stored.clone()));
+            let member_id = stored.member_id.clone();
+            let member = restored(view, stored.clone());
             if let Some(instance_id) = &member.instance_id {
                 group.static_members.insert(instance_id.clone(), member_id.clone());
             }

@@ -64,7 +64,8 @@ impl AssignmentWork {
         });
         let mut assigned = assignor.assign(&subscribers.collect::<Vec<_>>());
         let targets = self.members.iter().map(|member| {
-            let (new, old) = (assigned.remove(&member.member_id).unwrap_or_default(), previous(member));
+            let new = assigned.remove(&member.member_id).unwrap_or_default();
+            let old = previous(member);
             (member.member_id.clone(), if new == **old { old.clone() } else { Arc::new(new) })
         });
         self.targets = Some(targets.collect());
@@ -183,7 +184,8 @@ impl ConsumerGroup {
             self.targets.insert(member_id, target);
         }
         for member_id in self.members.keys() {
-            let (old, new) = (previous.get(member_id), self.targets.get(member_id));
+            let old = previous.get(member_id);
+            let new = self.targets.get(member_id);
             if old.map(Arc::as_ptr) != new.map(Arc::as_ptr) {
                 self.dirty.targets.insert(member_id.clone());
             }

@@ -216,7 +216,8 @@ impl Subscriptions {
 /// Returns the topics that match `text` and that the member may describe.
 fn find_matches(text: &str, view: &BrokerView) -> Result<Matches, ConsumerGroupError> {
     let pattern = Pattern::new(text)?;
-    let (mut matcher, mut names) = (Matcher::new(&pattern), Vec::new());
+    let mut matcher = Matcher::new(&pattern);
+    let mut names = Vec::new();
     let too_slow = || pattern::invalid(text, "matching it against the cluster's topics takes too long");
     for name in view.topics.names() {
         // Topics are filtered by the regex first, so that only matching topics need an ACL check.

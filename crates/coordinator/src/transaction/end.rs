@@ -21,7 +21,8 @@ pub(super) fn end(
     version: TransactionVersion,
 ) -> TransactionResult {
     let state = find(entry.image(), transactional_id)?;
-    let (current, is_v2) = (state.producer(), version == TransactionVersion::V2);
+    let current = state.producer();
+    let is_v2 = version == TransactionVersion::V2;
     let last = state.last().filter(|last| last.producer == producer.into());
     if state.open().is_none() {
         match last {

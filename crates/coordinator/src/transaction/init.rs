@@ -87,7 +87,8 @@ fn evict(
 ) -> Result<(), TransactionError> {
     // If a limit has been lowered, evicting only as much as is added keeps the work bounded.
     let limit = |owner, max: u64| max.max(entry.image().transaction_usage(owner).ids);
-    let (max_own, max_all) = (limit(Some(owner), settings.max_ids_per_owner), limit(None, settings.max_ids));
+    let max_own = limit(Some(owner), settings.max_ids_per_owner);
+    let max_all = limit(None, settings.max_ids);
     loop {
         let image = entry.image();
         let oldest_own = || image.oldest_finished_transactional_id(owner);

@@ -120,7 +120,8 @@ pub fn resolve_unexplained(
 pub(super) fn report(entry: &mut Entry<'_>, markers: &[ReplicatedMarker]) -> TransactionResult {
     let mut replicated = BTreeMap::<_, Vec<_>>::new();
     for &ReplicatedMarker { topic_id, partition: index, leader_epoch, producer_id, sequence } in markers {
-        let (image, key) = (entry.image(), PartitionKey { topic_id, index });
+        let image = entry.image();
+        let key = PartitionKey { topic_id, index };
         // After an unclean election, the new leader may lack a marker that an earlier leader reports.
         if image.partition(topic_id, index).is_some_and(|partition| partition.leader_epoch == leader_epoch)
             && image

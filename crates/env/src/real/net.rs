@@ -206,7 +206,8 @@ struct AcceptedStream {
 impl AcceptedStream {
     fn new(stream: TcpStream, peer: SocketAddr) -> io::Result<Self> {
         stream.set_nodelay(true)?;
-        let (peer, local) = (canonical(peer), canonical(stream.local_addr()?));
+        let peer = canonical(peer);
+        let local = canonical(stream.local_addr()?);
         Ok(AcceptedStream { socket: Arc::new(Mutex::new(Some(stream))), peer, local })
     }
 

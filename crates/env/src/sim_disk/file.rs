@@ -106,7 +106,8 @@ impl File for SimFile {
             let data = parts.concat();
             // A partial page write has to read the rest of the page first, so it fails if that page is unreadable.
             let end = offset + data.len() as u64;
-            let (first, last) = (offset.div_ceil(PAGE), end / PAGE);
+            let first = offset.div_ceil(PAGE);
+            let last = end / PAGE;
             let is_partial_bad_page = |at: u64| !at.is_multiple_of(PAGE) && self.overlaps_bad_page(inner, at, 1);
             if is_partial_bad_page(offset) || is_partial_bad_page(end) {
                 return Err(Failure::Eio.error().expect("`Failure::Eio` always maps to an error"));

@@ -68,7 +68,8 @@ impl SimDisk {
         };
         while let Some(gate) = inner.gates.iter_mut().find(is_match) {
             gate.blocked_calls += 1;
-            let (id, opened) = (gate.id, gate.opened.clone());
+            let id = gate.id;
+            let opened = gate.opened.clone();
             opened.wait_while(&mut inner, |inner| inner.gates.iter().any(|gate| gate.id == id));
         }
         inner

@@ -77,7 +77,8 @@ list_params! {
 #[utoipa::path(get, path = "/acls", tag = "security", params(AclParams),
     responses((status = OK, description = "The ACLs, sorted by principal and resource.", body = Page<Acl>)))]
 pub(crate) async fn list_acls(context: Context, Query(params): Query<AclParams>) -> Result<Json<Page<Acl>>> {
-    let (paging, principal) = (params.paging()?, params.principal.as_deref().map(parse_principal).transpose()?);
+    let paging = params.paging()?;
+    let principal = params.principal.as_deref().map(parse_principal).transpose()?;
     let view = context.view("GET /api/v1/acls");
     view.require_cluster_describe()?;
     if context.state.gateway.config().authorizer.is_none() {
@@ -101,10 +102,13 @@ pub(crate) async fn list_acls(context: Context, Query(params): Query<AclParams>)
     responses((status = CREATED, description = "The ACL exists.")))]
 pub(crate) async fn create_acl(context: Context, Json(acl): Json<Acl>) -> Result<StatusCode> {
     let acl = acl.parse()?;
-    let (resource_type, operation) = (acl.pattern.resource_type, acl.entry.operation);
+    let resource_type = acl.pattern.resource_type;
+    let operation = acl.entry.operation;
     if operation != Operation::All && !resource_type.operations().contains(&operation) {
         let names: Vec<_> = resource_type.operations().iter().map(|operation| operation.name()).collect();
-        let (operation, kind, names) = (operation.name(), resource_type.name(), names.join(", "));
+        let operation = operation.name();
+        let kind = resource_type.name();
+        let names = names.join(", ");
         return Err(Error::invalid(format!("{operation} does not apply to a {kind}; expected ALL, {names}")));
     }
     context.client().await.create_acls(&[acl]).await?.into_iter().try_for_each(|result| result)?;
@@ -142,7 +146,8 @@ pub(crate) async fn list_permissions(
     context: Context,
     Query(params): Query<PermissionParams>,
 ) -> Result<Json<Page<Permission>>> {
-    let (view, paging) = (context.view("GET /api/v1/permissions"), params.paging()?);
+    let view = context.view("GET /api/v1/permissions");
+    let paging = params.paging()?;
     let principal = parse_principal(&params.principal)?;
     if principal != *context.caller.login().principal() || params.host.is_some() {
         view.require_cluster_describe()?;
@@ -150,8 +155,10 @@ pub(crate) async fn list_permissions(
     if params.host.as_ref().is_some_and(|host| host.parse::<IpAddr>().is_err()) {
         return Err(Error::invalid("host must be an IP address"));
     }
-    let (host, config) = (canonical_host(params.host.as_deref().unwrap_or(WILDCARD)), context.state.gateway.config());
-    let (image, requester) = (&view.image, Requester { principal: &principal, host: &host });
+    let host = canonical_host(params.host.as_deref().unwrap_or(WILDCARD));
+    let config = context.state.gateway.config();
+    let image = &view.image;
+    let requester = Requester { principal: &principal, host: &host };
     let operations = |(resource_type, name): (ResourceType, &str)| -> Vec<_> {
         let allows = |operation: &&Operation| {
             config

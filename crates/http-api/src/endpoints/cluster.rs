@@ -166,7 +166,8 @@ pub(crate) async fn get_cluster(context: Context) -> Json<Cluster> {
         tokio::join!(biased; nodes(&context, &view), describe_redundancy(&context, &view));
     let partitions = PartitionCounts::of(&context, &view);
     let health = health::assess(&context, &view, &nodes, &partitions).await;
-    let (image, controller_id) = (&view.image, context.state.gateway.metadata().controller());
+    let image = &view.image;
+    let controller_id = context.state.gateway.metadata().controller();
     let controller = controller_id.filter(|_| view.can_describe_cluster()).map(|id| {
         let election = image.controller_election().filter(|_| image.controller() == Some(id));
         let (elected_ms, reason) = election.map(|election| (election.elected_ms, election.reason.clone())).unzip();
@@ -257,7 +258,8 @@ pub(crate) async fn list_reassignments(
     context: Context,
     Query(params): Query<SearchParams>,
 ) -> Result<Json<Page<PartitionMove>>> {
-    let (view, paging) = (context.view("GET /api/v1/reassignments"), params.paging()?);
+    let view = context.view("GET /api/v1/reassignments");
+    let paging = params.paging()?;
     view.require_cluster_describe()?;
     let mut rows = Vec::new();
     for topic in view.topics().filter(|topic| paging.matches(topic.name())) {
@@ -299,7 +301,8 @@ pub(super) fn address(context: &Context, node: &Broker) -> Option<String> {
 
 /// Returns the nodes that the caller may see, and their status reports if the caller may see those.
 async fn nodes(context: &Context, view: &View) -> (Vec<Node>, Option<Arc<Reports>>) {
-    let (image, state) = (&view.image, &context.state);
+    let image = &view.image;
+    let state = &context.state;
     let statuses = match view.can_describe_cluster() {
         true => Some(
             state.reports.get(&state.gateway, image, image.nodes().map(|n| n.id).collect(), ReportQuery::Status).await,
@@ -334,7 +337,8 @@ async fn nodes(context: &Context, view: &View) -> (Vec<Node>, Option<Arc<Reports
 
 impl From<NodeStatus> for Status {
     fn from(status: NodeStatus) -> Self {
-        let ((disk_free_bytes, disk_total_bytes), [high, low]) = (status.disk_bytes.unzip(), status.image_hash);
+        let (disk_free_bytes, disk_total_bytes) = status.disk_bytes.unzip();
+        let [high, low] = status.image_hash;
         Status {
             version: status.version,
             unready_reason: status.unready_reason,

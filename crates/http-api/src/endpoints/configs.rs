@@ -62,7 +62,8 @@ pub(crate) async fn list_configs(
     Path(path): Path<ConfigPath>,
     Query(params): Query<ConfigParams>,
 ) -> Result<Json<Page<Setting>>> {
-    let (paging, resource) = (params.paging()?, path.resource(&context)?);
+    let paging = params.paging()?;
+    let resource = path.resource(&context)?;
     let mut entries = context.lookup_client().await.describe_configs(&resource, None).await?;
     entries.retain(|entry| paging.matches(&entry.name));
     let is_default = |entry: &ConfigEntry| config_source_name(entry.source) == "DEFAULT_CONFIG";
@@ -91,7 +92,8 @@ pub(crate) async fn alter_configs(
         Some(value) => ConfigChange::Set(name, value),
         None => ConfigChange::Delete(name),
     };
-    let (resource, changes) = (path.resource(&context)?, changes.into_iter().map(change).collect::<Vec<_>>());
+    let resource = path.resource(&context)?;
+    let changes = changes.into_iter().map(change).collect::<Vec<_>>();
     context.client().await.alter_configs(&resource, &changes, false).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -118,6 +118,7 @@ async fn fetch(context: &Context, path: &str, uri: &Uri) -> String {
     };
     let (parts, body) = run_metered(context, handler, pending()).await.into_parts();
     let body = axum::body::to_bytes(body, usize::MAX).await.unwrap_or_default();
-    let (path, status) = (serde_json::Value::from(path), parts.status.as_u16());
+    let path = serde_json::Value::from(path);
+    let status = parts.status.as_u16();
     format!(r#"{{"path":{path},"status":{status},"body":{}}}"#, String::from_utf8_lossy(&body))
 }

@@ -165,7 +165,8 @@ pub(crate) async fn list_groups(
     context: Context,
     Query(params): Query<GroupParams>,
 ) -> Result<Json<Page<GroupSummary>>> {
-    let (view, paging) = (context.view("GET /api/v1/groups"), params.paging()?);
+    let view = context.view("GET /api/v1/groups");
+    let paging = params.paging()?;
     let topic = params.topic.as_deref().map(|name| view.topic(name)).transpose()?.map(|topic| topic.id);
     let reports = context.reports(&view.image, ReportQuery::Groups).await;
     let lags = GroupLags::new(&view, &reports, topic);
@@ -173,7 +174,8 @@ pub(crate) async fn list_groups(
         Some(topic) => view.image.groups_of_topic(topic).filter_map(|id| Some((id, view.image.group(id)?))).collect(),
         None => view.image.groups().collect(),
     };
-    let (sort, order) = (params.sort.unwrap_or_default(), params.order.unwrap_or_default());
+    let sort = params.sort.unwrap_or_default();
+    let order = params.order.unwrap_or_default();
     let sort_key = |id: &str, group: &Group| match sort {
         GroupSort::Id => None,
         GroupSort::Members => Some(member_count(group) as f64),
@@ -202,8 +204,8 @@ pub(crate) async fn list_groups(
 pub(crate) async fn get_group(context: Context, Path(group): Path<String>) -> Result<Json<GroupDetails>> {
     let view = context.view("GET /api/v1/groups/{group}");
     let description = describe(&mut *context.lookup_client().await, &view, &group).await?;
-    let (reports, stored) =
-        (context.reports(&view.image, ReportQuery::Group(group.clone())).await, view.image.group(&group));
+    let reports = context.reports(&view.image, ReportQuery::Group(group.clone())).await;
+    let stored = view.image.group(&group);
     let lag = stored.map_or(LagAmount::ZERO, |stored| GroupLags::new(&view, &reports, None).of(&group, stored));
     let members = description.members.len();
     let summary = GroupSummary { members, ..summarize(&view, &group, stored, description.state, lag) };
@@ -229,7 +231,8 @@ pub(crate) async fn list_group_offsets(
     Path(group): Path<String>,
     Query(params): Query<OffsetParams>,
 ) -> Result<Json<Page<GroupOffset>>> {
-    let (view, paging) = (context.view("GET /api/v1/groups/{group}/offsets"), params.paging()?);
+    let view = context.view("GET /api/v1/groups/{group}/offsets");
+    let paging = params.paging()?;
     let mut client = context.lookup_client().await;
     let description = describe(&mut client, &view, &group).await?;
     let mut rows = group_progress(&mut client, &description).await?;
@@ -269,7 +272,8 @@ pub(crate) async fn reset_offsets(
     Path(group): Path<String>,
     Json(reset): Json<OffsetReset>,
 ) -> Result<Json<ResetResult>> {
-    let (view, mut client) = (context.view("POST /api/v1/groups/{group}/reset"), context.client().await);
+    let view = context.view("POST /api/v1/groups/{group}/reset");
+    let mut client = context.client().await;
     let active_state = active_state(&mut client, &group).await?;
     if let Some(state) = active_state.as_ref().filter(|_| !reset.dry_run) {
         let message = format!("cannot reset group {group} in state {state}: stop its consumers first");

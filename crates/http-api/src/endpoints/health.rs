@@ -68,7 +68,8 @@ pub(super) struct PartitionCounts {
 
 impl PartitionCounts {
     pub(super) fn of(context: &Context, view: &View) -> Self {
-        let (mut counts, default_min_isr) = (Self::default(), context.state.gateway.config().min_insync_replicas);
+        let mut counts = Self::default();
+        let default_min_isr = context.state.gateway.config().min_insync_replicas;
         view.topics().for_each(|topic| counts.add(view, topic, default_min_isr));
         counts
     }

@@ -110,7 +110,8 @@ pub(crate) async fn log_out(
 
 fn describe(connection: &HttpConnection, context: Option<&Context>) -> Json<SessionInfo> {
     let user = |context: &Context| {
-        let (view, gateway) = (context.view("GET /api/v1/session"), &context.state.gateway);
+        let view = context.view("GET /api/v1/session");
+        let gateway = &context.state.gateway;
         SessionUser {
             principal: context.caller.login().principal().to_string(),
             csrf_token: context.session.as_ref().map(|session| session.csrf_token.clone()),

@@ -65,7 +65,8 @@ pub(crate) async fn list_timeline(
     context: Context,
     Query(params): Query<TimelineParams>,
 ) -> Result<Json<Page<TimelineEvent>>> {
-    let (view, paging) = (context.view("GET /api/v1/timeline"), params.paging()?);
+    let view = context.view("GET /api/v1/timeline");
+    let paging = params.paging()?;
     let subjects = [params.topic.map(Subject::Topic), params.group.map(Subject::Group)];
     let timeline = context.state.gateway.metadata().timeline();
     let is_selected = |event: &&Event| {
@@ -116,7 +117,8 @@ impl From<&Event> for TimelineEvent {
             Subject::Group(name) => (None, Some(name), None),
             Subject::Node(id) => (None, None, Some(id.0)),
         };
-        let (offset, message) = (Int64(event.offset.0), event.message.clone());
+        let offset = Int64(event.offset.0);
+        let message = event.message.clone();
         TimelineEvent { offset, time_ms: event.time_ms, kind: event.kind.into(), message, topic, group, node }
     }
 }

@@ -178,10 +178,12 @@ pub(crate) async fn list_topics(
     context: Context,
     Query(params): Query<TopicParams>,
 ) -> Result<Json<Page<TopicSummary>>> {
-    let (view, paging) = (context.view("GET /api/v1/topics"), params.paging()?);
+    let view = context.view("GET /api/v1/topics");
+    let paging = params.paging()?;
     let reports = context.reports(&view.image, ReportQuery::Topics).await;
     let figures = TopicFigures::new(&view, &reports);
-    let (sort, order) = (params.sort.unwrap_or_default(), params.order.unwrap_or_default());
+    let sort = params.sort.unwrap_or_default();
+    let order = params.order.unwrap_or_default();
     let sort_key = |topic: &Topic| match sort {
         TopicSort::Name => None,
         TopicSort::Partitions => Some(topic.partitions().len() as f64),
@@ -224,7 +226,8 @@ pub(crate) async fn list_partitions(
     Path(topic): Path<String>,
     Query(params): Query<PartitionParams>,
 ) -> Result<Json<Page<PartitionSummary>>> {
-    let (view, paging) = (context.view("GET /api/v1/topics/{topic}/partitions"), params.paging()?);
+    let view = context.view("GET /api/v1/topics/{topic}/partitions");
+    let paging = params.paging()?;
     let topic = view.topic(&topic)?;
     let reports = context.reports(&view.image, ReportQuery::Topic(topic.id)).await;
     let is_selected = |(index, state): &(PartitionId, &Partition)| {
@@ -304,7 +307,8 @@ fn describe_partition(view: &View, reports: &Reports, index: PartitionId, state:
     let range = log_on(state.leader).and_then(|log| log.range);
     let can_see_logs = view.can_describe_cluster();
     let replica = |node: &BrokerId| {
-        let (log, is_in_sync) = (log_on(*node).filter(|_| can_see_logs), state.isr().contains(node));
+        let log = log_on(*node).filter(|_| can_see_logs);
+        let is_in_sync = state.isr().contains(node);
         let lag = |log: &ReplicaActivity| Some(if is_in_sync { 0 } else { (range?.1 - log.log_end?).max(0) as u64 });
         Replica {
             node: node.0,

@@ -47,7 +47,8 @@ pub(crate) async fn list_transactions(
     context: Context,
     Query(params): Query<TransactionParams>,
 ) -> Result<Json<Page<Transaction>>> {
-    let (view, paging) = (context.view("GET /api/v1/transactions"), params.paging()?);
+    let view = context.view("GET /api/v1/transactions");
+    let paging = params.paging()?;
     let is_selected = |state: &&TransactionalId| {
         (params.open != Some(true) || state.open().is_some())
             && paging.matches(state.id())

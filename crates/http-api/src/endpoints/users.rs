@@ -41,7 +41,8 @@ list_params! { struct UserParams {} }
 #[utoipa::path(get, path = "/users", tag = "security", params(UserParams),
     responses((status = OK, description = "The users, sorted by name.", body = Page<User>)))]
 pub(crate) async fn list_users(context: Context, Query(params): Query<UserParams>) -> Result<Json<Page<User>>> {
-    let (paging, config) = (params.paging()?, context.state.gateway.config());
+    let paging = params.paging()?;
+    let config = context.state.gateway.config();
     let view = context.view("GET /api/v1/users");
     view.require_cluster_describe()?;
     let credentials = view.image.scram_credentials();
@@ -75,7 +76,8 @@ pub(crate) async fn set_password(
     }
     // The broker would reject the request too, but only after this node has derived the keys.
     context.view("PUT /api/v1/users/{user}").require(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME)?;
-    let (mut client, password) = (context.client().await, Password::new(password));
+    let mut client = context.client().await;
+    let password = Password::new(password);
     for mechanism in [Mechanism::ScramSha256, Mechanism::ScramSha512] {
         let change = CredentialChange::Set { mechanism, password: password.clone(), iterations: DEFAULT_ITERATIONS };
         client.alter_user(&user, &[change]).await?;

@@ -113,7 +113,8 @@ pub(crate) fn report_elections(elections: &[Election], image: &Image, metrics: &
         } else if *count > MAX_LOGGED_ELECTIONS {
             continue;
         }
-        let (topic, partition) = (image.topic_by_id(key.topic_id).map_or("", |topic| topic.name()), key.index);
+        let topic = image.topic_by_id(key.topic_id).map_or("", |topic| topic.name());
+        let partition = key.index;
         let describe = |(id, LogSummary { trust, last_epoch, end_offset }): &(BrokerId, LogSummary)| {
             format!("broker {id}: {trust:?}, last epoch {last_epoch}, end offset {end_offset}")
         };

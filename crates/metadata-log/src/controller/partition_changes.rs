@@ -21,9 +21,11 @@ pub(crate) fn report(env: &Env, before: &Image, after: &Image, requested: &BTree
         (old.leader != new.leader || old.isr() != new.isr()).then_some((delta.topic, delta.key, old, new))
     });
     for (topic, key, old, new) in changes.by_ref().take(MAX_LOGGED_PARTITIONS) {
-        let (partition, subject) = (key.index, (key, new.partition_epoch));
+        let partition = key.index;
+        let subject = (key, new.partition_epoch);
         let cause = Cause::of(old, new, after, requested.contains(&key));
-        let (leader, isr) = (format!("{}->{}", old.leader, new.leader), format!("{}->{}", ids(old), ids(new)));
+        let leader = format!("{}->{}", old.leader, new.leader);
+        let isr = format!("{}->{}", ids(old), ids(new));
         // The two statements have separate limits, so that routine changes do not use up that of the warnings.
         if cause == Cause::Lagging {
             let Some(suppressed) = env.log_limiter.admit(subject) else { continue };

@@ -49,7 +49,8 @@ pub fn run_controller(
     let (urgent_sender, urgent) = mpsc::channel(MAX_URGENT_MESSAGES);
     let (activation_sender, first_activation) = oneshot::channel();
     let leader = log.subscribe_leader();
-    let (env, loop_log) = (env.clone(), Arc::clone(&log));
+    let env = env.clone();
+    let loop_log = Arc::clone(&log);
     let tasks = Arc::clone(&env.tasks);
     let controller = ControllerLoop {
         env,
@@ -168,8 +169,10 @@ impl ControllerLoop {
         let Some((forward, controller)) = to else {
             return drop(reply.send(Err(SubmitError::not_active(&*self.log))));
         };
-        let (lane, started_at) = (forwarded.lane(), Instant::now());
-        let (response, log) = (forward.forward(controller, lane, forwarded.encode()), Arc::clone(&self.log));
+        let lane = forwarded.lane();
+        let started_at = Instant::now();
+        let response = forward.forward(controller, lane, forwarded.encode());
+        let log = Arc::clone(&self.log);
         self.env.tasks.spawn_control(Box::pin(async move {
             let result = forward::await_response(response, leader, Arc::clone(&log)).await;
             drop(permit);
@@ -240,7 +243,8 @@ impl ControllerLoop {
 
     fn handle_request(&mut self, term: &mut ActiveController, leader: LeaderInfo, submission: Submission) {
         let Submission { request, reply, origin, arrival, queued_at, .. } = submission;
-        let (lane, started_ms) = (Lane::of(&request), self.env.clock.monotonic_ms());
+        let lane = Lane::of(&request);
+        let started_ms = self.env.clock.monotonic_ms();
         // Send errors are ignored because the caller may have stopped waiting.
         if !origin.accepts_epoch(leader.epoch) {
             return drop(reply.send(Err(SubmitError::NotController)));

@@ -238,7 +238,8 @@ impl ActiveController {
 
     /// Records a node's clock report, and returns the time that the node should adopt.
     pub fn exchange_time(&mut self, report: ClockReport) -> Option<ClusterTime> {
-        let (feature, image) = (Feature::ClusterTime, self.controller.pending_image());
+        let feature = Feature::ClusterTime;
+        let image = self.controller.pending_image();
         if !image.supports(feature) {
             reject(FeatureLevelError::RequestTooNew { level: image.feature_level(), feature });
             return None;
@@ -248,9 +249,11 @@ impl ActiveController {
 
     /// Returns the replication status of each quorum member.
     pub fn members(&self) -> Vec<MemberState> {
-        let (image, progress) = (self.log.image(), self.log.progress());
+        let image = self.log.image();
+        let progress = self.log.progress();
         let state = |member: &QuorumMember| {
-            let (member_id, node_id) = (member.member_id, member.node_id());
+            let member_id = member.member_id;
+            let node_id = member.node_id();
             let heartbeat = self.controller.last_heartbeat(node_id);
             let progress = progress.iter().find(|status| status.member_id == member_id);
             let applied = heartbeat.map(|heartbeat| heartbeat.metadata_offset);
@@ -277,7 +280,8 @@ impl ActiveController {
 
     pub fn tick(&mut self) {
         let now_ms = self.env.clock.monotonic_ms();
-        let (image, progress) = (self.log.image(), self.log.progress());
+        let image = self.log.image();
+        let progress = self.log.progress();
         let contact = |member: &QuorumMember| {
             let status = progress.iter().find(|status| status.member_id == member.member_id)?;
             Some(RaftContact { node_id: member.node_id(), silent_ms: status.silent_ms, is_closed: status.is_down })
@@ -347,7 +351,8 @@ impl ActiveController {
 
     /// Moves the next tick forward to the first transaction timer.
     fn schedule_transaction_timers(&mut self) {
-        let (image, now) = (self.controller.pending_image(), self.now());
+        let image = self.controller.pending_image();
+        let now = self.now();
         let Some(delay_ms) = self.transaction_timers.next_delay_ms(image, &self.transactions, now) else {
             return;
         };

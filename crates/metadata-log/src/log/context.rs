@@ -46,7 +46,8 @@ impl LogContext {
             return;
         }
         self.since_snapshot = SinceSnapshot::default();
-        let (location, image) = (self.location.clone(), self.published.image());
+        let location = self.location.clone();
+        let image = self.published.image();
         let written = blocking_on(&*self.env.tasks, Pool::Background, move || snapshots::write(&location, &image));
         self.snapshot = Some(Box::pin(written));
     }

@@ -32,7 +32,8 @@ pub(super) fn spread(layout: &mut Layout) -> bool {
         return false;
     }
     let hosted = Holdings::new(layout, Role::Replica, layout.holders(Role::Replica, &layout.by_size));
-    let (tolerance, min_shift) = (threshold(TOLERANCE_PERCENT), (mean * MIN_SHIFT_PERCENT / 100).max(1));
+    let tolerance = threshold(TOLERANCE_PERCENT);
+    let min_shift = (mean * MIN_SHIFT_PERCENT / 100).max(1);
     let mut pass = Pass { layout, hosted, mean, tolerance, min_shift };
     // Bytes that move between two nodes on the same side of the mean may have to move again, so those pairs wait.
     pass.visit_pairs(&nodes, true) || pass.visit_pairs(&nodes, false)
@@ -94,7 +95,8 @@ impl Pass<'_> {
             [Some(partition.topic), None].map(|class| (class, partition.bytes, index))
         };
         let mut offers: Offers = self.movable(heavy, light).into_iter().flat_map(listings).collect();
-        let (bytes_before, mut moves) = (self.layout.bytes[light], Vec::new());
+        let bytes_before = self.layout.bytes[light];
+        let mut moves = Vec::new();
         let count = |node| self.layout.count(Role::Replica, None, node);
         // If the heavy node has more replicas, it can give away one without taking any back.
         let gift = (count(heavy) > count(light)).then_some(None);
@@ -128,8 +130,10 @@ impl Pass<'_> {
         let layout = &*self.layout;
         let base = back.map_or(0, |back| layout.partitions[back].bytes);
         // An exchange that shifts `s` bytes copies `2 * base + s` bytes, and gains the lower of `s` and `gap - s`.
-        let (gap, ratio) = (self.gap(heavy, light), MAX_COPIED_PER_GAINED_BYTE);
-        let (least, most) = (2 * base / (ratio - 1) + 1, (ratio * gap - 2 * base) / (ratio + 1));
+        let gap = self.gap(heavy, light);
+        let ratio = MAX_COPIED_PER_GAINED_BYTE;
+        let least = 2 * base / (ratio - 1) + 1;
+        let most = (ratio * gap - 2 * base) / (ratio + 1);
         if least > most {
             return None;
         }

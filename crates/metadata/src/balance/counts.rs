@@ -89,8 +89,10 @@ fn spread(layout: &mut Layout, role: Role, partitions: &[usize]) -> bool {
 /// A role that needs no copy can also pass along a chain of nodes, whose own counts stay the same.
 fn even_out(layout: &mut Layout, role: Role, topic: Option<usize>, partitions: &[usize]) -> bool {
     let mut counts: Vec<_> = (0..layout.node_count()).map(|node| layout.count(role, topic, node)).collect();
-    let (mut nodes, mut stuck) = (layout.available.clone(), BTreeSet::new());
-    let (mut candidates, mut is_changed) = (None, false);
+    let mut nodes = layout.available.clone();
+    let mut stuck = BTreeSet::new();
+    let mut candidates = None;
+    let mut is_changed = false;
     loop {
         nodes.sort_by_key(|node| (counts[*node], layout.count(role, None, *node), layout.bytes[*node]));
         let Some(source) = nodes.iter().copied().rfind(|node| !stuck.contains(node)) else { return is_changed };
@@ -138,7 +140,8 @@ impl Candidates {
     }
 
     fn find(&mut self, layout: &Layout, from: usize, to: usize) -> Option<usize> {
-        let (held, skipped) = (self.holdings.toward(layout, from, to), self.skipped[from].get_mut(to)?);
+        let held = self.holdings.toward(layout, from, to);
+        let skipped = self.skipped[from].get_mut(to)?;
         let is_unsuitable = |index: &&usize| {
             !layout.can_transfer(self.role, **index, from, to)
                 || self.is_across_topics && !layout.keeps_topic_spread(self.role, **index, from, to)
@@ -156,7 +159,8 @@ fn find_path(
     is_target: impl Fn(usize) -> bool,
     mut has_edge: impl FnMut(usize, usize) -> bool,
 ) -> Option<Vec<(usize, usize)>> {
-    let (mut previous, mut queue) = (vec![None; nodes.iter().max()? + 1], VecDeque::from([start]));
+    let mut previous = vec![None; nodes.iter().max()? + 1];
+    let mut queue = VecDeque::from([start]);
     while let Some(from) = queue.pop_front() {
         for to in nodes.iter().copied().filter(|to| *to != from && (*to != start || is_target(start))) {
             if previous[to].is_some() || !has_edge(from, to) {

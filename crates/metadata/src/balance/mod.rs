@@ -85,7 +85,8 @@ pub struct Plan {
 /// Only partitions whose replicas are all online and in sync change, so a plan never adds load to the last live replica
 /// of a degraded partition. The other partitions, and those that are being reassigned, count toward their nodes' load.
 pub fn balance(nodes: &[Node], partitions: &[PartitionReplicas]) -> Plan {
-    let (mut layout, mut obstacles) = (Layout::new(nodes, partitions), Vec::new());
+    let mut layout = Layout::new(nodes, partitions);
+    let mut obstacles = Vec::new();
     for (index, partition) in partitions.iter().enumerate().filter(|(_, partition)| !partition.is_reassigning) {
         let is_in_sync = |id: &BrokerId| partition.isr.contains(id) && !layout.is_offline(*id);
         if partition.replicas.iter().all(is_in_sync) {
@@ -103,7 +104,8 @@ pub fn balance(nodes: &[Node], partitions: &[PartitionReplicas]) -> Plan {
 /// A partition without a leader is left alone, because its new replicas would stay empty and could win an unclean
 /// election. If `accepts_data_loss` is set, it is reassigned too, unless it has a replica on another offline node.
 pub fn drain(nodes: &[Node], partitions: &[PartitionReplicas], drained: &[BrokerId], accepts_data_loss: bool) -> Plan {
-    let (mut layout, mut obstacles) = (Layout::new(nodes, partitions), Vec::new());
+    let mut layout = Layout::new(nodes, partitions);
+    let mut obstacles = Vec::new();
     layout.exclude(drained);
     let mut missing = Vec::new();
     for (index, partition) in partitions.iter().enumerate() {
@@ -139,7 +141,8 @@ pub fn resize(
     topics: &BTreeSet<usize>,
     replication_factor: usize,
 ) -> Plan {
-    let (mut layout, mut obstacles) = (Layout::new(nodes, partitions), Vec::new());
+    let mut layout = Layout::new(nodes, partitions);
+    let mut obstacles = Vec::new();
     let mut missing = Vec::new();
     for (index, partition) in partitions.iter().enumerate().filter(|(_, partition)| topics.contains(&partition.topic)) {
         let (offline, running): (Vec<BrokerId>, Vec<_>) =

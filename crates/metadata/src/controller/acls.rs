@@ -47,7 +47,8 @@ impl EntryBuilder<'_> {
         if valid.try_fold(MAX_COMPARISONS, |left, filter| left.checked_sub(before.comparisons(&filter))).is_none() {
             return request.filters.iter().map(|_| Err(AclError::TooManyFilters)).collect();
         }
-        let (mut remaining, mut collected) = (MAX_DELETED, 0);
+        let mut remaining = MAX_DELETED;
+        let mut collected = 0;
         let delete = |filter| self.delete_matching(&before, filter, &mut remaining, &mut collected);
         request.filters.iter().map(delete).collect()
     }

@@ -64,7 +64,8 @@ impl EntryBuilder<'_> {
         let ends_drain =
             request.is_controller_only && existing.is_some_and(|old| old.is_drained && !old.is_controller_only);
         let undrain = ends_drain.then(|| {
-            let (resource_name, key) = (request.broker_id.to_string(), DRAIN_CONFIG.to_owned());
+            let resource_name = request.broker_id.to_string();
+            let key = DRAIN_CONFIG.to_owned();
             Record::Config(record::Config { resource_type: RESOURCE_BROKER, resource_name, key, value: None })
         });
         let registration = Record::RegisterBroker(record::RegisterBroker {

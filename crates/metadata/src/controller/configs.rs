@@ -13,7 +13,8 @@ use crate::request::{ConfigResource, ResourceChanges, SetConfigs, SetConfigsResu
 impl EntryBuilder<'_> {
     /// Applies config changes and returns one result per distinct resource, in order of first occurrence.
     pub(super) fn set_configs(&mut self, request: SetConfigs) -> Vec<SetConfigsResult> {
-        let (mut seen, mut duplicates) = (BTreeSet::new(), BTreeSet::new());
+        let mut seen = BTreeSet::new();
+        let mut duplicates = BTreeSet::new();
         for changes in &request.resources {
             if !seen.insert(changes.resource.clone()) {
                 duplicates.insert(changes.resource.clone());
@@ -60,7 +61,9 @@ impl EntryBuilder<'_> {
         let set =
             after.iter().filter(|(key, value)| before.get(*key) != Some(value)).map(|(key, value)| (key, Some(value)));
         let record = |(key, value): (&String, Option<&String>)| {
-            let (resource_name, key, value) = (resource_name.clone(), key.clone(), value.cloned());
+            let resource_name = resource_name.clone();
+            let key = key.clone();
+            let value = value.cloned();
             Record::Config(Config { resource_type, resource_name, key, value })
         };
         let mut records: Vec<_> = unset.chain(set).map(record).collect();

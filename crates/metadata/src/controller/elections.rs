@@ -173,7 +173,8 @@ impl EntryBuilder<'_> {
         let are_silent = |ids: &[BrokerId]| ids.iter().all(|id| self.reachability.is_silent(*id));
         let max_bytes = self.max_batch_bytes();
         let compares_logs = self.image.supports(Feature::LogReports) && !is_injected(Fault::ElectionIgnoresLogs);
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         for topic in self.image.topics() {
             for (index, partition) in topic.indexed_partitions() {
                 let isr = updated_isr(partition, &unfenced, compares_logs);
@@ -213,7 +214,8 @@ impl EntryBuilder<'_> {
     /// If `has_records` is true, the node lost only its metadata log. It is removed only where another unfenced replica
     /// is in the ISR or ELR.
     pub(super) fn isr_removal_records(&self, node_id: BrokerId, has_records: bool) -> Vec<Record> {
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         for topic in self.image.topics() {
             for (index, partition) in topic.indexed_partitions() {
                 let is_complete_and_live = |id| partition.is_in_isr_or_elr(id) && self.is_serving(id);
@@ -318,11 +320,13 @@ impl EntryBuilder<'_> {
         let topic = self.image.topic_by_id(topic_id).ok_or(AlterPartitionError::UnknownTopic(topic_id))?;
         let partition = topic.partition(index).ok_or(AlterPartitionError::UnknownPartition(index))?;
         if request.leader_epoch != partition.leader_epoch {
-            let (current, requested) = (partition.leader_epoch, request.leader_epoch);
+            let current = partition.leader_epoch;
+            let requested = request.leader_epoch;
             return Err(AlterPartitionError::LeaderEpoch { current, requested });
         }
         if request.partition_epoch != partition.partition_epoch {
-            let (current, requested) = (partition.partition_epoch, request.partition_epoch);
+            let current = partition.partition_epoch;
+            let requested = request.partition_epoch;
             return Err(AlterPartitionError::PartitionEpoch { current, requested });
         }
         let members: BTreeSet<_> = isr.iter().map(|(id, _)| *id).collect();

@@ -42,10 +42,12 @@ impl EntryBuilder<'_> {
             });
         };
         if !definition.supported.contains(&update.level) {
-            let (min, max) = (*definition.supported.start(), *definition.supported.end());
+            let min = *definition.supported.start();
+            let max = *definition.supported.end();
             return Err(FeatureUpdateError::OutOfRange { controller, min, max });
         }
-        let (current, level) = (self.image.finalized_level(&update.feature), i32::from(update.level));
+        let current = self.image.finalized_level(&update.feature);
+        let level = i32::from(update.level);
         match upgrade_type {
             UpgradeType::Upgrade if level < current => Err(FeatureUpdateError::DowngradeNotAllowed),
             UpgradeType::SafeDowngrade | UpgradeType::UnsafeDowngrade if level > current => {

@@ -512,7 +512,8 @@ impl<'a> EntryBuilder<'a> {
         reachability: &'a Reachability,
         now_ms: i64,
     ) -> Self {
-        let (offset, limits) = (image.offset() + 1, &config.limits);
+        let offset = image.offset() + 1;
+        let limits = &config.limits;
         EntryBuilder {
             image,
             offset,
@@ -552,7 +553,8 @@ impl<'a> EntryBuilder<'a> {
     /// limit. The caller must ensure that their size is bounded.
     fn add_unchecked(&mut self, records: Vec<Record>) {
         for record in &records {
-            let (feature, level) = (record.feature(), self.image.feature_level());
+            let feature = record.feature();
+            let level = self.image.feature_level();
             assert!(self.image.supports(feature), "a record needs {feature:?}, but the feature level is {level}");
         }
         let changed = ChangedPartitions::before(&self.image, &records);

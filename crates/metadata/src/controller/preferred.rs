@@ -15,7 +15,9 @@ impl EntryBuilder<'_> {
     /// Runs the leader elections and returns one result per partition. Partitions whose changes do not fit into one
     /// metadata log entry fail with [`ElectLeaderError::TooMany`] and need another request.
     pub(super) fn elect_leaders(&mut self, request: &ElectLeaders, recovery: &UncleanRecovery) -> Vec<ElectedLeader> {
-        let (mut records, mut bytes, mut results) = (Vec::new(), 0, Vec::new());
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        let mut results = Vec::new();
         let all = self
             .image
             .topics()

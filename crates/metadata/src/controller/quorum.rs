@@ -141,7 +141,8 @@ impl EntryBuilder<'_> {
     /// majority of the remaining voters is unfenced.
     pub(super) fn remove_member(&self, member: &QuorumMember) -> Result<Record, UnregisterBrokerError> {
         let remaining = || self.image.voters().filter(|voter| voter.member_id != member.member_id);
-        let (up, voters) = (remaining().filter(|voter| self.image.is_up(voter.node_id())).count(), remaining().count());
+        let up = remaining().filter(|voter| self.image.is_up(voter.node_id())).count();
+        let voters = remaining().count();
         if member.role == QuorumMember::VOTER && up * 2 <= voters {
             return Err(UnregisterBrokerError::NoMajority { up, voters });
         }

@@ -379,7 +379,8 @@ impl BrokerSessions {
             self.last_tick_ms.is_none_or(|last_tick_ms| now_ms.saturating_sub(last_tick_ms) > self.timeout_ms / 2);
         self.last_tick_ms = Some(now_ms);
         self.by_broker.retain(|id, _| image.node(*id).is_some());
-        let (mut transitions, mut unexpired) = (BrokerTransitions::default(), BTreeSet::new());
+        let mut transitions = BrokerTransitions::default();
+        let mut unexpired = BTreeSet::new();
         let is_staying = |id| self.by_broker.get(&id).is_none_or(|session| session.shutdown_requested_ms.is_none());
         let has_successors = image.brokers().any(|broker| !broker.fenced && is_staying(broker.id));
         let [low, full] = [DiskState::Low, DiskState::Full].map(|state| self.brokers_with_disk_state(image, state));

@@ -80,7 +80,8 @@ impl EntryBuilder<'_> {
         let partition = |(index, replicas)| self.new_partition(id, index, replicas, leader_epoch, min_isr);
         records.extend(PartitionId::enumerate(replicas).map(partition));
         records.extend(topic.configs.into_iter().map(|(key, value)| {
-            let (resource_name, value) = (name.as_str().to_owned(), Some(value));
+            let resource_name = name.as_str().to_owned();
+            let value = Some(value);
             Record::Config(Config { resource_type: RESOURCE_TOPIC, resource_name, key, value })
         }));
         self.try_add(records)?;

@@ -63,7 +63,8 @@ impl Entry<'_> {
     ///
     /// Returns [`GroupError`] if the sender is not the group's coordinator, or if a limit or budget would be exceeded.
     pub fn stage(&self, request: &StageOffsets, staged: Option<&PendingOffsets>) -> Result<StagedOffsets, GroupError> {
-        let (image, group_id) = (self.image(), &request.group_id);
+        let image = self.image();
+        let group_id = &request.group_id;
         if !image.is_coordinator_since(request.broker_id, group_id, request.since_offset) {
             return Err(GroupError::NotCoordinator);
         }

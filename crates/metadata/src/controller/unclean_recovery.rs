@@ -112,7 +112,9 @@ impl UncleanRecovery {
         config: &ControllerConfig,
         node_id: BrokerId,
     ) -> (Vec<Record>, Vec<Election>) {
-        let (mut records, mut elections, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut elections = Vec::new();
+        let mut bytes = 0;
         while let Some((_, key)) = self.due.first().copied().filter(|(due_ms, _)| *due_ms <= self.clock_ms) {
             self.due.pop_first();
             let Some(reports) = self.partitions.get_mut(&key) else { continue };
@@ -272,7 +274,8 @@ impl EntryBuilder<'_> {
         brokers: &BTreeMap<BrokerId, BrokerStatus>,
     ) -> Vec<Replica> {
         let describe = |id: BrokerId| {
-            let (status, epoch) = (brokers.get(&id), self.image.broker(id).map(|broker| broker.epoch));
+            let status = brokers.get(&id);
+            let epoch = self.image.broker(id).map(|broker| broker.epoch);
             let report = reports.logs.iter().find(|report| report.0 == id && Some(report.1) == epoch);
             Replica {
                 id,

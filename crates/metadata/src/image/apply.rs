@@ -332,7 +332,9 @@ fn partition_record(topic_id: Id, index: PartitionId, partition: &Partition) -> 
 fn config_records(resource_type: i32, by_name: &OrdMap<Arc<str>, Arc<Configs>>, visit: &mut impl FnMut(&Record)) {
     for (name, configs) in by_name {
         for (key, value) in configs.iter() {
-            let (resource_name, key, value) = (name.as_ref().to_owned(), key.clone(), Some(value.clone()));
+            let resource_name = name.as_ref().to_owned();
+            let key = key.clone();
+            let value = Some(value.clone());
             visit(&Record::Config(Config { resource_type, resource_name, key, value }));
         }
     }

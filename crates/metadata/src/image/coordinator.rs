@@ -30,7 +30,8 @@ impl Image {
     /// registered brokers are checked. This assumes that an unregistered broker was fenced long before its removal.
     pub fn is_coordinator_since(&self, broker_id: BrokerId, group_id: &str, since: Offset) -> bool {
         let group = hash_of(group_id);
-        let (own_weight, is_drained) = (weight(group, broker_id), self.is_drained(broker_id));
+        let own_weight = weight(group, broker_id);
+        let is_drained = self.is_drained(broker_id);
         let may_have_moved_group =
             |broker: &Broker| broker.id == broker_id || is_drained || weight(group, broker.id) > own_weight;
         self.coordinator_of(group_id) == Some(broker_id)

@@ -376,7 +376,8 @@ impl Image {
         let empty = OrdMap::new();
         let topic_configs =
             |image: &Image| image.configs.get(&RESOURCE_TOPIC).cloned().unwrap_or_else(|| empty.clone());
-        let (old, new) = (topic_configs(before), topic_configs(self));
+        let old = topic_configs(before);
+        let new = topic_configs(self);
         let names = old.diff(&new).map(|item| match item {
             DiffItem::Add(name, _) | DiffItem::Remove(name, _) | DiffItem::Update { new: (name, _), .. } => {
                 name.clone()

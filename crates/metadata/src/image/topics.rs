@@ -143,8 +143,10 @@ impl Topics {
     /// Returns the old and new version of each topic that may differ from `before`. Skips every chunk of `slab` that
     /// both sets share, without looking at its topics.
     pub fn changed_since<'a>(&'a self, before: &'a Topics) -> Vec<(Option<&'a Topic>, Option<&'a Topic>)> {
-        let (mut old_slab, mut new_slab) = (before.slab.focus(), self.slab.focus());
-        let (mut changed, mut slot) = (Vec::new(), 0);
+        let mut old_slab = before.slab.focus();
+        let mut new_slab = self.slab.focus();
+        let mut changed = Vec::new();
+        let mut slot = 0;
         while slot < before.slab.len().max(self.slab.len()) {
             if old_slab.get(slot).zip(new_slab.get(slot)).is_some_and(|(old, new)| std::ptr::eq(old, new)) {
                 slot = new_slab.chunk_at(slot).0.end;

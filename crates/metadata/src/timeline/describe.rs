@@ -120,15 +120,19 @@ impl<'a> Drafts<'a> {
         };
         match record {
             Record::ControllerElected(r) => {
-                let (id, reason) = (r.controller_id, format!(" {}", r.reason));
+                let id = r.controller_id;
+                let reason = format!(" {}", r.reason);
                 describe!(self, Controller, About::Cluster, "Node {id} became the controller.{}", reason.trim_end());
             }
             Record::FeatureLevel(r) if before.feature_level() > 0 => {
-                let (old, new) = (before.feature_level(), r.level);
+                let old = before.feature_level();
+                let new = r.level;
                 describe!(self, Config, About::Cluster, "The cluster's feature level rose from {old} to {new}.");
             }
             Record::FinalizedFeature(r) => {
-                let (name, old, new) = (&r.name, before.finalized_level(&r.name), r.level);
+                let name = &r.name;
+                let old = before.finalized_level(&r.name);
+                let new = r.level;
                 describe!(self, Config, About::Cluster, "The level of the feature {name} changed from {old} to {new}.");
             }
             Record::QuorumMember(r) => self.quorum_member(r),
@@ -139,7 +143,8 @@ impl<'a> Drafts<'a> {
             Record::Topic(r) => {
                 let partitions = counted(following_partitions(r.topic_id).count(), "partition");
                 let factor = following_partitions(r.topic_id).next().map_or(0, |first| first.replicas.len());
-                let (name, about) = (&r.name, About::Topic(&r.name));
+                let name = &r.name;
+                let about = About::Topic(&r.name);
                 describe!(
                     self,
                     Topic,
@@ -149,7 +154,8 @@ impl<'a> Drafts<'a> {
             }
             Record::Partition(r) => {
                 let Some(topic) = before.topic_by_id(r.topic_id.uuid()) else { return };
-                let (name, old) = (topic.name(), topic.partitions().len());
+                let name = topic.name();
+                let old = topic.partitions().len();
                 if usize::try_from(r.partition) == Ok(old) {
                     let new = old + 1 + following_partitions(r.topic_id).count();
                     describe!(self, Topic, About::Topic(name), "Topic {name} grew from {old} to {new} partitions.");
@@ -162,8 +168,11 @@ impl<'a> Drafts<'a> {
             Record::PartitionChange(r) => self.partition_change(r),
             Record::Config(r) => self.config(r),
             Record::Rebalance(r) => {
-                let (group, unit) = (name(&r.group_id), if r.is_classic { "generation" } else { "epoch" });
-                let (about, epoch, reason) = (About::Group(&r.group_id), r.epoch, &r.reason);
+                let group = name(&r.group_id);
+                let unit = if r.is_classic { "generation" } else { "epoch" };
+                let about = About::Group(&r.group_id);
+                let epoch = r.epoch;
+                let reason = &r.reason;
                 describe!(self, Rebalance, about, "Group {group} rebalanced in {unit} {epoch}. {reason}");
             }
             Record::ScramCredential(r) => self.credential(&r.user, r.mechanism, "set"),
@@ -233,12 +242,15 @@ impl<'a> Drafts<'a> {
             return;
         }
         let replicas = updated(&r.replicas, old.replicas());
-        let (adding, removing) = (updated(&r.adding, old.adding()), updated(&r.removing, old.removing()));
+        let adding = updated(&r.adding, old.adding());
+        let removing = updated(&r.removing, old.removing());
         let without = |all: &[BrokerId], excluded: &[BrokerId]| -> Vec<_> {
             all.iter().copied().filter(|id| !excluded.contains(id)).collect()
         };
-        let (original, target) = (without(old.replicas(), old.adding()), without(&replicas, &removing));
-        let (from, to) = (ids(&original), ids(&target));
+        let original = without(old.replicas(), old.adding());
+        let target = without(&replicas, &removing);
+        let from = ids(&original);
+        let to = ids(&target);
         if !adding.is_empty() || !removing.is_empty() {
             describe!(self, Reassignment, about, "A reassignment of {partition} from {from} to {to} started.");
         } else if old.is_reassigning() && old.target_replicas().eq(target.iter().copied()) {
@@ -321,7 +333,8 @@ impl<'a> Drafts<'a> {
             Some(value) => format!("{kind} {}", name(value)),
             None => format!("the default {kind}"),
         });
-        let (entity, change) = (parts.collect::<Vec<_>>(), value_change(old, r.value_bits.map(f64::from_bits), true));
+        let entity = parts.collect::<Vec<_>>();
+        let change = value_change(old, r.value_bits.map(f64::from_bits), true);
         draft.push(format_args!("The quota {} of {} {change}.", name(&r.key), entity.join(" and ")));
     }
 }

@@ -192,7 +192,8 @@ pub(crate) fn decode<M: Message + Field>(
     version: i16,
     limits: DecodeLimits,
 ) -> Result<M, ProtoError> {
-    let (mut message, format) = (M::default(), Format::of::<M>(version)?);
+    let mut message = M::default();
+    let format = Format::of::<M>(version)?;
     Reader::read_from(from, limits, &mut |reader| message.read(reader, format))?;
     Ok(message)
 }

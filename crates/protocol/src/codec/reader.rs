@@ -47,7 +47,8 @@ impl<'a> Reader<'a> {
         limits: DecodeLimits,
         read: &mut dyn FnMut(&mut Reader<'_>) -> FieldResult,
     ) -> Result<(), ProtoError> {
-        let (fields_left, lossy_bytes_left) = (limits.fields, limits.lossy_bytes);
+        let fields_left = limits.fields;
+        let lossy_bytes_left = limits.lossy_bytes;
         let mut reader = Reader { source, rest: source, limits, fields_left, lossy_bytes_left };
         read(&mut reader).map_err(|e| *e)?;
         let read_bytes = source.len() - reader.rest.len();
@@ -82,7 +83,8 @@ impl<'a> Reader<'a> {
 
     fn varint(&mut self) -> FieldResult<u32> {
         let [mut byte] = self.fixed()?;
-        let (mut value, mut shift) = (u32::from(byte & 0x7f), 0);
+        let mut value = u32::from(byte & 0x7f);
+        let mut shift = 0;
         while byte & 0x80 != 0 {
             (byte, shift) = (self.take(1)?[0], shift + 7);
             if shift == 28 && byte > 0x0f {
@@ -173,7 +175,8 @@ impl<'a> Reader<'a> {
     ) -> FieldResult {
         let count = if format.is_flexible { self.varint()? } else { 0 };
         for _ in 0..count {
-            let (tag, size) = (self.varint()?, self.varint()?);
+            let tag = self.varint()?;
+            let size = self.varint()?;
             let field = self.take(size as usize)?;
             let rest = std::mem::replace(&mut self.rest, field);
             read(tag, self)?;

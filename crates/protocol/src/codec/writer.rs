@@ -109,10 +109,12 @@ impl Writer {
     ) -> FieldResult {
         self.copied[count_position] += 1;
         self.put_varint(tag);
-        let (start, len_before) = (self.copied.len(), self.len());
+        let start = self.copied.len();
+        let len_before = self.len();
         write(self)?;
         // The size precedes the value, but is known only now. It is appended and then rotated into place.
-        let (end, length) = (self.copied.len(), self.len() - len_before);
+        let end = self.copied.len();
+        let length = self.len() - len_before;
         let Ok(size) = u32::try_from(length) else {
             return fail(ProtoError::TooLong { length, limit: u32::MAX as usize });
         };

@@ -65,7 +65,8 @@ impl<'a> Decoder<'a> {
         }
         let descriptor = self.rest;
         let fixed = self.take(2)?;
-        let (flags, block) = (fixed[0], fixed[1]);
+        let flags = fixed[0];
+        let block = fixed[1];
         if flags >> 6 != 1 || flags & 0b11 != 0 || block & 0b1000_1111 != 0 {
             return Err(corrupt("frame has an unsupported version, a dictionary ID or reserved bits set"));
         }

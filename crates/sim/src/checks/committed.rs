@@ -24,8 +24,10 @@ pub struct Entry {
 /// Returns the entries of a node's metadata log from offset `from` through the offset of its current image, or `None`
 /// if some of them can no longer be read.
 pub fn read_entries(log: &dyn MetadataLog, from: Offset) -> Option<Vec<Entry>> {
-    let (reader, end) = (log.reader(), log.image().offset() + 1);
-    let (mut next, mut entries) = (from, Vec::new());
+    let reader = log.reader();
+    let end = log.image().offset() + 1;
+    let mut next = from;
+    let mut entries = Vec::new();
     while next < end {
         let mut bytes = reader.read(next, MAX_READ_BYTES, true, end).ok().filter(|bytes| !bytes.is_empty())?;
         while !bytes.is_empty() {
@@ -34,7 +36,8 @@ pub fn read_entries(log: &dyn MetadataLog, from: Offset) -> Option<Vec<Entry>> {
             let limits = Limits { max_output_bytes: MAX_READ_BYTES };
             for record in records::iterate(&header, &batch.slice(HEADER_LEN..), limits).ok()? {
                 let record = record.ok()?;
-                let (offset, epoch) = (record.offset, header.partition_leader_epoch);
+                let offset = record.offset;
+                let epoch = header.partition_leader_epoch;
                 entries.push(Entry { offset, epoch, records: entry::decode(&record.value?).ok()? });
             }
             next = header.next_offset();
@@ -120,11 +123,13 @@ fn check_voter_change(before: &Image, after: &Image) -> Vec<String> {
         let voters = image.quorum().filter(|member| member.role == QuorumMember::VOTER);
         voters.map(|member| member.member_id).collect()
     };
-    let (old, new) = (voters(before), voters(after));
+    let old = voters(before);
+    let new = voters(after);
     if old == new || old.is_empty() {
         return Vec::new();
     }
-    let (offset, epoch) = (after.offset(), after.epoch());
+    let offset = after.offset();
+    let epoch = after.epoch();
     let majority = |voters: &BTreeSet<u64>| voters.len() / 2 + 1;
     let can_be_disjoint = majority(&old) + majority(&new) <= old.union(&new).count();
     let split = can_be_disjoint.then(|| {

@@ -264,7 +264,8 @@ impl EpochControllers {
 impl ClusterHistory {
     fn observe(&mut self, image: &Arc<Image>, has_led: bool) -> Vec<String> {
         let mut violations = Vec::new();
-        let (offset, epoch) = (image.offset(), image.epoch());
+        let offset = image.offset();
+        let epoch = image.epoch();
         let actual = (epoch, image.hash());
         let replayed = || self.committed.image(offset).map_or(actual, |replayed| (replayed.epoch(), replayed.hash()));
         let expected = *self.seen.entry(offset).or_insert_with(replayed);
@@ -328,7 +329,8 @@ fn check_isrs(image: &Image) -> Vec<String> {
     let mut violations = Vec::new();
     for topic in image.topics() {
         for (index, partition) in topic.partitions().iter().enumerate() {
-            let (replicas, isr) = (partition.replicas(), partition.isr());
+            let replicas = partition.replicas();
+            let isr = partition.isr();
             let is_leader_in_isr = partition.leader < 0 || isr.contains(&partition.leader);
             if !is_leader_in_isr || !isr.iter().all(|id| replicas.contains(id)) || isr.iter().any(is_fenced) {
                 violations.push(format!("M9: {}-{index} has an invalid leader or ISR: {partition:?}", topic.name()));
@@ -363,7 +365,8 @@ fn check_monotonic(earlier: &Image, later: &Image) -> Vec<String> {
     for topic in earlier.topics() {
         let Some(now) = later.topic_by_id(topic.id) else { continue };
         let name = topic.name();
-        let (before, after) = (topic.partitions().len(), now.partitions().len());
+        let before = topic.partitions().len();
+        let after = now.partitions().len();
         check("M4", &|| format!("the number of partitions of {name}"), before as i64, after as i64);
         for (index, (before, after)) in topic.partitions().iter().zip(now.partitions()).enumerate() {
             let label = |what: &str| format!("the {what} of {name}-{index}");
@@ -375,7 +378,8 @@ fn check_monotonic(earlier: &Image, later: &Image) -> Vec<String> {
     for (group_id, group) in earlier.groups() {
         let generations = (&group.generation, later.group(group_id).map(|group| &group.generation));
         if let (Some(before), Some(Some(after))) = generations {
-            let (before, after) = (before.generation.into(), after.generation.into());
+            let before = before.generation.into();
+            let after = after.generation.into();
             check("M8", &|| format!("the generation of group {group_id}"), before, after);
         }
     }

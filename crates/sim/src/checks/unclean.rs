@@ -33,7 +33,8 @@ impl UncleanHistory {
     ///
     /// Describes the first record that violates the invariant.
     pub fn check(&self, records: impl IntoIterator<Item = (i64, u64)>) -> Result<(), String> {
-        let (mut seen, mut last_acked) = (BTreeSet::new(), None);
+        let mut seen = BTreeSet::new();
+        let mut last_acked = None;
         for (offset, number) in records {
             let problem = match self.acked.get(&number) {
                 _ if number >= self.sent => "was never sent",

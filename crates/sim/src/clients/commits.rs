@@ -14,7 +14,8 @@ use crate::checks::metadata::AckedWrite;
 pub async fn commit(run: RunContext) {
     let mut client = Client::new(&run);
     for number in 0.. {
-        let (group_id, mut offset) = (format!("{}-{number}", run.name), 0);
+        let group_id = format!("{}-{number}", run.name);
+        let mut offset = 0;
         client.use_coordinator(&group_id).await;
         while commit_one(&mut client, &group_id, offset).await {
             if run.is_over() {
@@ -49,7 +50,8 @@ async fn commit_one(client: &mut Client, group_id: &str, offset: i64) -> bool {
     let error = response.and_then(|response| Some(response.topics.first()?.partitions.first()?.error_code));
     if error == Some(0) {
         client.run.report(client.check_coordinator(group_id, request_offset));
-        let (group_id, topic) = (group_id.to_owned(), client.run.topic.to_owned());
+        let group_id = group_id.to_owned();
+        let topic = client.run.topic.to_owned();
         client.run.record_ack(AckedWrite::Committed { group_id, topic, partition: PartitionId(0) }, offset);
     }
     error == Some(0)

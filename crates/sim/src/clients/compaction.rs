@@ -28,7 +28,8 @@ pub type Table = BTreeMap<Bytes, Bytes>;
 pub async fn write(run: RunContext) {
     let mut client = Client::new(&RunContext { topic: TOPIC, ..run.clone() });
     topics::create(&mut client, TOPIC, 1, run.plan.replication_factor, &CONFIGS).await;
-    let (producer_id, mut table) = (init_producer_id(&mut client).await, Table::new());
+    let producer_id = init_producer_id(&mut client).await;
+    let mut table = Table::new();
     for sequence in (0..).take_while(|_| !run.is_over()) {
         let number = Bytes::from(format!("{sequence}"));
         let existing = table.keys().nth(run.below(table.len() as u64 + 8) as usize).cloned();
@@ -64,7 +65,8 @@ pub async fn audit(run: &RunContext) {
             let table = read_table(&mut Client::new(&run.only(&replica))).await?;
             let differs = |key: &&Bytes| table.get(*key) != expected.get(*key);
             if let Some(key) = table.keys().chain(expected.keys()).find(differs) {
-                let (actual, expected) = (table.get(key), expected.get(key));
+                let actual = table.get(key);
+                let expected = expected.get(key);
                 return Err(format!("D14: key {key:?} has the value {actual:?} on {replica} instead of {expected:?}"));
             }
         }
@@ -74,7 +76,8 @@ pub async fn audit(run: &RunContext) {
 }
 
 async fn read_table(client: &mut Client) -> Result<Table, String> {
-    let (mut table, mut offset) = (Table::new(), 0);
+    let mut table = Table::new();
+    let mut offset = 0;
     loop {
         let data = send_fetch(client, 0, offset, 0).await.filter(|data| data.error_code == 0);
         let data = data.ok_or_else(|| format!("D14: {} cannot read offset {offset}", client.run.broker))?;

@@ -65,7 +65,8 @@ pub async fn watch(run: RunContext) {
 /// replicas of new topics.
 pub async fn drain_nodes(run: RunContext) {
     let set_drain = async |node_id: u64, is_drained: bool| {
-        let (mut client, name) = (Client::new(&run.only(&host_of(BrokerId(node_id as i32)))), node_id.to_string());
+        let mut client = Client::new(&run.only(&host_of(BrokerId(node_id as i32))));
+        let name = node_id.to_string();
         let error = set(&mut client, (BROKER_RESOURCE, &name), "broker.drain", is_drained.to_string()).await;
         run.trace.note(format_args!("{} set broker.drain={is_drained} for node {node_id}: {error:?}", run.name));
         run.pause(2_000).await;

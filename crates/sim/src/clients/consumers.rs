@@ -37,7 +37,8 @@ struct Consumer {
 /// Runs one member after another until the run ends. A member keeps its ID and partitions if its coordinator changes.
 pub async fn run_member(run: RunContext) {
     for number in (0..).take_while(|_| !run.is_over()) {
-        let (client, id) = (Client::new(&run), StrBytes::from_string(format!("{}-{number}", run.name)));
+        let client = Client::new(&run);
+        let id = StrBytes::from_string(format!("{}-{number}", run.name));
         let mut consumer =
             Consumer { client, id, epoch: 0, topic_id: TopicId::default(), owned: BTreeMap::new(), is_in_doubt: false };
         consumer.client.use_coordinator(GROUP).await;
@@ -76,8 +77,10 @@ impl Consumer {
 
     /// Sends a heartbeat and adopts the assignment in the response. Returns `false` if the member must leave the group.
     async fn heartbeat(&mut self) -> bool {
-        let (request, sent_at) = (self.request(), Instant::now());
-        let (sent_ms, request_offset) = (elapsed_ms(), self.client.run.newest_offset());
+        let request = self.request();
+        let sent_at = Instant::now();
+        let sent_ms = elapsed_ms();
+        let request_offset = self.client.run.newest_offset();
         let response = self.client.call(&request, HEARTBEAT_VERSION).await;
         let error = response.as_ref().and_then(|response| ErrorCode::from_code(response.error_code));
         // A heartbeat that has timed out can still arrive, and would acknowledge a later revocation.
@@ -91,7 +94,8 @@ impl Consumer {
             return true;
         };
         self.epoch = response.member_epoch;
-        let (run, mut history) = (&self.client.run, self.client.run.history.lock());
+        let run = &self.client.run;
+        let mut history = self.client.run.history.lock();
         let group = history.group(GROUP);
         // A heartbeat to a former coordinator does not extend the session on the new one.
         if self.client.check_coordinator(GROUP, request_offset).is_ok() {
@@ -142,7 +146,8 @@ impl Consumer {
             Some(0) => {
                 run.report(self.client.check_coordinator(GROUP, request_offset));
                 run.history.lock().group(GROUP).committed(partition).confirm_write(offset);
-                let (group_id, topic) = (GROUP.to_owned(), run.topic.to_owned());
+                let group_id = GROUP.to_owned();
+                let topic = run.topic.to_owned();
                 run.record_ack(AckedWrite::Committed { group_id, topic, partition: PartitionId(partition) }, offset);
             }
             Some(_) => {}

@@ -16,7 +16,8 @@ use crate::cluster::node_id;
 /// Drains the node, moves its replicas to other nodes, stops it and unregisters it. The operator also tries to
 /// unregister the node before stopping it, which succeeds if a fault has got it fenced.
 pub async fn remove_node(run: RunContext, node: usize) {
-    let (id, mut was_emptied) = (node_id(node), false);
+    let id = node_id(node);
+    let mut was_emptied = false;
     sleep(Duration::from_millis(run.below(run.until_ms / 2))).await;
     loop {
         let image = run.checker.lock().newest_image().unwrap_or_default();
@@ -28,7 +29,8 @@ pub async fn remove_node(run: RunContext, node: usize) {
                 return run.trace.note(format_args!("{} removed node {id}", run.name));
             }
         } else if !is_stopped && !image.is_drained(id) {
-            let (mut client, name) = (Client::new(&run.only(&host_of(id))), id.to_string());
+            let mut client = Client::new(&run.only(&host_of(id)));
+            let name = id.to_string();
             configs::set(&mut client, (configs::BROKER_RESOURCE, &name), "broker.drain", "true".to_owned()).await;
         } else if image.load(id).replicas > 0 {
             let topics = image.topics().filter_map(|topic| reassignment(&image, topic, id)).collect();
@@ -54,6 +56,7 @@ fn reassignment(image: &Image, topic: &Topic, leaving: BrokerId) -> Option<Reass
         target[position] = image.brokers().map(|broker| broker.id).find(|id| !target.contains(id))?;
         Some(ReassignablePartition::default().with_partition_index(index).with_replicas(Some(target)))
     });
-    let (name, partitions) = (TopicName(StrBytes::from_string(topic.name().to_owned())), Vec::from_iter(partitions));
+    let name = TopicName(StrBytes::from_string(topic.name().to_owned()));
+    let partitions = Vec::from_iter(partitions);
     (!partitions.is_empty()).then(|| ReassignableTopic::default().with_name(name).with_partitions(partitions))
 }

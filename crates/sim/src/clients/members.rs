@@ -130,7 +130,8 @@ impl Member {
             .with_assignments(assignments(&joined.members));
         let synced = self.client.call(&request, 2).await.filter(|synced| synced.error_code == 0)?;
         let owned: Vec<i32> = synced.assignment.iter().map(|partition| i32::from(*partition)).collect();
-        let (id, generation) = (self.id.clone(), self.generation);
+        let id = self.id.clone();
+        let generation = self.generation;
         self.run.trace.note(format_args!("{id} owns {owned:?} in generation {generation}"));
         let mut history = self.run.history.lock();
         for partition in &owned {
@@ -156,7 +157,8 @@ impl Member {
                 match self.commit(*partition, *offset, self.generation).await {
                     Some(0) => {
                         self.run.history.lock().group(GROUP).committed(*partition).confirm_write(*offset);
-                        let (group_id, topic) = (GROUP.to_owned(), self.run.topic.to_owned());
+                        let group_id = GROUP.to_owned();
+                        let topic = self.run.topic.to_owned();
                         self.client.run.record_ack(
                             AckedWrite::Committed { group_id, topic, partition: PartitionId(*partition) },
                             *offset,
@@ -208,7 +210,8 @@ impl Member {
             .with_group_id(group_id())
             .with_generation_id(self.generation)
             .with_member_id(self.id.clone());
-        let (sent_ms, request_offset) = (elapsed_ms(), self.client.run.newest_offset());
+        let sent_ms = elapsed_ms();
+        let request_offset = self.client.run.newest_offset();
         let error = self.client.call(&request, 2).await?.error_code;
         // A former coordinator that has not yet learned of its replacement also responds with success. Such a heartbeat
         // is ignored, because it does not extend the session on the new coordinator.

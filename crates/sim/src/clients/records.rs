@@ -53,7 +53,9 @@ pub async fn produce(run: RunContext, parameters: Producer) {
     run.history.lock().records.register_producer(producer, is_idempotent);
     let mut client = Client::new(&run);
     let producer_id = if is_idempotent { Some(init_producer_id(&mut client).await) } else { None };
-    let (mut number, mut max_end, max_pause_ms) = (0, 0, 40 << run.below(4));
+    let mut number = 0;
+    let mut max_end = 0;
+    let max_pause_ms = 40 << run.below(4);
     while number == 0 || !run.is_over() {
         let count = 1 + run.below(MAX_BATCH_RECORDS);
         // With replication, a write acknowledged with `acks=1` can be lost with its leader, so only standalone runs use
@@ -295,7 +297,8 @@ pub(super) fn has_records(data: &PartitionData) -> bool {
 
 /// Verifies and decodes record batches. Returns their records and the offset after the last batch, if there is one.
 pub(super) fn decode_batches(mut batches: &[u8]) -> Result<(Vec<records::Record>, Option<i64>), String> {
-    let (mut decoded, mut next_offset) = (Vec::new(), None);
+    let mut decoded = Vec::new();
+    let mut next_offset = None;
     while !batches.is_empty() {
         let header = BatchHeader::parse(batches).ok_or("truncated batch header")?;
         let size = header.size().filter(|size| *size <= batches.len()).ok_or("truncated batch")?;
@@ -389,7 +392,9 @@ pub(super) async fn read_all(
     partition: i32,
     start: i64,
 ) -> Result<BTreeMap<Position, RecordId>, String> {
-    let (mut all, mut offset, broker) = (BTreeMap::new(), start, client.run.broker.clone());
+    let mut all = BTreeMap::new();
+    let mut offset = start;
+    let broker = client.run.broker.clone();
     loop {
         let (request, version) =
             fetch_request(&client.run, partition, offset, SMALL_FETCH_BYTES << client.run.below(8));

@@ -83,7 +83,8 @@ async fn send_stale_requests(
 }
 
 fn requests((incarnation, since): &Incarnation, image: &Image) -> Vec<Request> {
-    let (broker_id, broker_epoch) = (incarnation.id, incarnation.epoch);
+    let broker_id = incarnation.id;
+    let broker_epoch = incarnation.epoch;
     let mut requests = vec![Request::AllocateProducerIds(AllocateProducerIds { broker_id, broker_epoch, count: 1 })];
     requests.extend(image.quorum().find(|member| BrokerId(member.node_id) == broker_id).map(|member| {
         Request::RegisterBroker(RegisterBroker {
@@ -109,7 +110,8 @@ fn requests((incarnation, since): &Incarnation, image: &Image) -> Vec<Request> {
             partition_epoch: state.partition_epoch,
             isr: vec![(broker_id, -1)],
         }));
-        let (partitions, broker_epoch) = (vec![(topic_id, partition)], Some(broker_epoch));
+        let partitions = vec![(topic_id, partition)];
+        let broker_epoch = Some(broker_epoch);
         requests.push(Request::RaiseLeaderEpochs(RaiseLeaderEpochs {
             broker_id,
             broker_epoch,

@@ -41,7 +41,9 @@ impl Log {
         let name = self.shared.dir.file_name().and_then(|name| name.to_str());
         let Some(name) = name.filter(|name| name.len() <= u8::MAX.into()) else { return Ok(()) };
         journal.revoke(name)?;
-        let (name, committed_offset, pending) = (name.into(), Offset(0), VecDeque::new());
+        let name = name.into();
+        let committed_offset = Offset(0);
+        let pending = VecDeque::new();
         self.journaled =
             Some(Box::new(JournaledBatches { journal, name, key, next_location: None, committed_offset, pending }));
         Ok(())

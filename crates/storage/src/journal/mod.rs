@@ -131,7 +131,8 @@ impl Journal {
             standby,
             logs: BTreeMap::new(),
         };
-        let (state, committed) = (Mutex::new(state), Condvar::new());
+        let state = Mutex::new(state);
+        let committed = Condvar::new();
         Ok(Journal { disk, dir: dir.to_owned(), random, checkpoint_bytes, state, committed })
     }
 
@@ -332,7 +333,8 @@ impl Journal {
             return Ok(());
         }
         let Some(mut file) = state.standby.take() else { return Ok(()) };
-        let (keeps_space, generation) = (file.is_written && state.status == Status::Writable, state.generation.number);
+        let keeps_space = file.is_written && state.status == Status::Writable;
+        let generation = state.generation.number;
         let logs = state.logs.values().filter(|_| file.is_written).map(|(key, _)| *key).collect();
         let retired = MutexGuard::unlocked(&mut state, || match file.is_written {
             true if flush(logs) => file.retire(&*self.disk, keeps_space),

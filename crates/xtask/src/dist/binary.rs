@@ -72,7 +72,9 @@ impl Binary {
     }
 
     fn check_release_limits(&self) -> Result<(), Failed> {
-        let (name, bytes, minor) = (self.path.display(), size(&self.path)?, self.glibc_minor);
+        let name = self.path.display();
+        let bytes = size(&self.path)?;
+        let minor = self.glibc_minor;
         if bytes > MAX_BINARY_BYTES {
             return Err(Failed(format!("{name} has {bytes} bytes, but the limit is {MAX_BINARY_BYTES}")));
         }

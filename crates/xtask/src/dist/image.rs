@@ -158,7 +158,8 @@ impl Layout<'_> {
 
     /// Moves a file into the layout's blobs and returns its descriptor.
     fn add_blob(&self, file: &Path, media_type: &str) -> Result<Value, Failed> {
-        let (digest, size) = (digest(file)?, files::size(file)?);
+        let digest = digest(file)?;
+        let size = files::size(file)?;
         files::create_dir(&self.dir.join("blobs/sha256"))?;
         fs::rename(file, self.dir.join(blob_path(&digest))).map_err(failure("move", file))?;
         Ok(json!({"mediaType": format!("application/vnd.oci.image.{media_type}"), "digest": digest, "size": size}))

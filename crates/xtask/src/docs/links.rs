@@ -38,7 +38,8 @@ fn relative_links(markdown: &str) -> Vec<String> {
 
 /// Returns the anchor that mdBook and GitHub derive from each heading.
 fn anchors(markdown: &str) -> Vec<String> {
-    let (mut anchors, mut heading) = (Vec::new(), None);
+    let mut anchors = Vec::new();
+    let mut heading = None;
     for event in Parser::new(markdown) {
         match (event, &mut heading) {
             (Event::Start(Tag::Heading { .. }), _) => heading = Some(String::new()),

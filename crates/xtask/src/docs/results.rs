@@ -196,7 +196,8 @@ impl Run {
 
 /// Returns the results page and its charts.
 pub(super) fn pages() -> Result<Vec<Page>, Failed> {
-    let (mut pages, mut blocks) = (Vec::new(), Vec::new());
+    let mut pages = Vec::new();
+    let mut blocks = Vec::new();
     for section in &SECTIONS {
         let text = Run::load(section.name)?.map(|run| run.markdown(section, &mut pages)).transpose()?;
         blocks

@@ -45,7 +45,8 @@ pub fn file(schemas: &[Schema], private_fields: &[(&str, &str, &str)]) -> Result
     }
     source.insert_str(HEADER.len(), &format!("use crate::codec::{macros};\n"));
     for schema in schemas {
-        let (name, Versions { min, max }) = (&schema.name, schema.valid_versions);
+        let name = &schema.name;
+        let Versions { min, max } = schema.valid_versions;
         source += &format!("\nmessage! {{\n    {name} in {}, versions {min}..={max}", snake_case(name));
         let flexible = schema.flexible_versions.intersect(schema.valid_versions);
         if !flexible.is_empty() {

@@ -201,7 +201,8 @@ fn static_pair(suite: &Suite, group: &str, owners: &Arc<Mutex<Owners>>) -> TestR
 fn static_rejoin(suite: &Suite) -> TestResult<()> {
     let owners = Arc::default();
     let (staying, leaving) = static_pair(suite, "static", &owners)?;
-    let (previous, before) = (assignment(&leaving)?, revoked(&owners, 0));
+    let previous = assignment(&leaving)?;
+    let before = revoked(&owners, 0);
     drop(leaving);
     let rejoined = join(suite, "static", 1, &owners, &[("group.instance.id", "goes")])?;
     until_assigned(2, &[&staying, &rejoined])?;
@@ -221,7 +222,8 @@ fn static_expiry(suite: &Suite) -> TestResult<()> {
 }
 
 fn cooperative(suite: &Suite) -> TestResult<()> {
-    let (owners, overrides) = (Arc::default(), [("partition.assignment.strategy", "cooperative-sticky")]);
+    let owners = Arc::default();
+    let overrides = [("partition.assignment.strategy", "cooperative-sticky")];
     let first = join(suite, "cooperative", 0, &owners, &overrides)?;
     until_assigned(4, &[&first])?;
     let second = join(suite, "cooperative", 1, &owners, &overrides)?;

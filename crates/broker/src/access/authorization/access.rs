@@ -59,15 +59,22 @@ impl Access {
         audit: &Arc<Audit>,
         (api, version): (&'static str, i16),
     ) -> Arc<Self> {
-        let (host, audit) = (host(origin).into(), audit.clone());
-        let (origin, readable, denied) = (origin.clone(), Mutex::default(), Mutex::default());
+        let host = host(origin).into();
+        let audit = audit.clone();
+        let origin = origin.clone();
+        let readable = Mutex::default();
+        let denied = Mutex::default();
         Arc::new(Access { origin, host, config, image, audit, api, version, readable, denied })
     }
 
     /// Returns a copy that uses the ACLs in `image`, so that a long-running request can be authorized again.
     pub(crate) fn with_image(&self, image: Arc<Image>) -> Arc<Self> {
-        let (origin, host, config) = (self.origin.clone(), self.host.clone(), self.config.clone());
-        let (audit, readable, denied) = (self.audit.clone(), Mutex::default(), Mutex::default());
+        let origin = self.origin.clone();
+        let host = self.host.clone();
+        let config = self.config.clone();
+        let audit = self.audit.clone();
+        let readable = Mutex::default();
+        let denied = Mutex::default();
         Arc::new(Access { origin, host, config, image, audit, readable, denied, ..*self })
     }
 
@@ -338,7 +345,8 @@ impl Drop for AuditedChanges {
         if self.access.config.authorizer.is_none() {
             return self.log_summary();
         }
-        let (Access { audit, api, .. }, actor) = (&*self.access, self.access.actor());
+        let Access { audit, api, .. } = &*self.access;
+        let actor = self.access.actor();
         let mut logged = HashSet::new();
         // Duplicates are logged once, so a client cannot flood the audit log by repeating a change within a request.
         for (resource, change) in

@@ -39,7 +39,8 @@ pub(crate) fn locked_out_principal(
     acls: &Acls,
     principal_on: &dyn Fn(usize) -> Option<Principal>,
 ) -> Option<Principal> {
-    let (rules, InterBrokerConfig { brokers, controllers }) = (config.authorizer.as_ref()?, &config.inter_broker);
+    let rules = config.authorizer.as_ref()?;
+    let InterBrokerConfig { brokers, controllers } = &config.inter_broker;
     let mut principals = [controllers.index, brokers.index].into_iter().flatten().filter_map(principal_on);
     principals.find(|principal| !acls.allows_on_cluster_from_some_host(rules, principal, Operation::ClusterAction))
 }

@@ -39,8 +39,8 @@ pub(crate) async fn create_initial_users<'a>(
     let changes = changes.into_values().collect();
     let salt_secret = random.uuid().into_bytes().to_vec();
     let error = |reason: String| StartError::InitialUser { reason };
-    let (request, deadline) =
-        (AlterScramCredentials { changes, salt_secret, bootstrap_only: true }, Instant::now() + max_wait);
+    let request = AlterScramCredentials { changes, salt_secret, bootstrap_only: true };
+    let deadline = Instant::now() + max_wait;
     let results = loop {
         match controller.alter_scram_credentials(request.clone()).await {
             // Retrying is safe: if the first attempt was committed after all, the second changes nothing.

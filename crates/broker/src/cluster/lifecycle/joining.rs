@@ -73,9 +73,11 @@ const REMOVED_REASON: &str = "this node was removed from the cluster, according 
 impl JoiningNode {
     fn join_request(&self, has_log: bool) -> JoinQuorum {
         let HostPort { host, port } = self.address.clone();
-        let (node_id, directory_id) = (self.node_id, self.directory_id);
+        let node_id = self.node_id;
+        let directory_id = self.directory_id;
         let is_empty = !self.has_served && !self.has_records;
-        let (supported_level, is_broker_only) = (self.supported_level, self.roles == Roles::BrokerOnly);
+        let supported_level = self.supported_level;
+        let is_broker_only = self.roles == Roles::BrokerOnly;
         JoinQuorum { node_id, directory_id, host, port, has_log, is_empty, supported_level, is_broker_only }
     }
 

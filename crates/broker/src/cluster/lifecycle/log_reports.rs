@@ -40,12 +40,14 @@ struct Leaderless {
 impl BrokerLifecycle {
     /// Sends log reports until the broker stops.
     pub(super) async fn report_logs(&self) {
-        let (mut images, mut leader) =
-            (self.controller.log().subscribe_cluster(), self.controller.log().subscribe_leader());
+        let mut images = self.controller.log().subscribe_cluster();
+        let mut leader = self.controller.log().subscribe_leader();
         // The wait cannot fail, because the metadata log keeps the channel of images open.
         let _ = images.wait_for(|image| image.supports(Feature::LogReports)).await;
-        let (mut leaderless, mut reported_to) = (Leaderless::default(), None);
-        let (mut check_at, mut repeat_at) = (Instant::now(), Instant::now());
+        let mut leaderless = Leaderless::default();
+        let mut reported_to = None;
+        let mut check_at = Instant::now();
+        let mut repeat_at = Instant::now();
         loop {
             self.find_leaderless(&mut leaderless);
             // After this wait, the reported replicas accept no more records from their previous leaders.
@@ -95,7 +97,8 @@ impl BrokerLifecycle {
     async fn report_next_batch(&self, leaderless: &mut Leaderless) {
         let keys = std::iter::from_fn(|| leaderless.unsent.pop_first()).take(REPORTS_PER_REQUEST);
         let batch: Vec<_> = keys.map(|key| (key, leaderless.reports.get(&key).copied().flatten())).collect();
-        let (partitions, image) = (self.partitions.clone(), leaderless.image.clone());
+        let partitions = self.partitions.clone();
+        let image = leaderless.image.clone();
         let read_logs = move || -> Vec<LogReport> {
             batch
                 .into_iter()

@@ -99,7 +99,8 @@ impl BrokerLifecycle {
                     .subscribe_cluster()
                     .wait_for(|image| lifecycle.node.is_member(image))
                     .await;
-                let (heartbeats, reports) = (lifecycle.send_heartbeats(), lifecycle.report_logs());
+                let heartbeats = lifecycle.send_heartbeats();
+                let reports = lifecycle.report_logs();
                 let isolation = lifecycle.watch_for_isolation();
                 let pauses = lifecycle.watch_for_pauses();
                 tokio::join!(biased; heartbeats, isolation, reports, lifecycle.store_members(), pauses);
@@ -110,7 +111,8 @@ impl BrokerLifecycle {
     }
 
     async fn send_heartbeats(&self) {
-        let (mut images, mut disk) = (self.controller.log().subscribe_cluster(), self.dir.subscribe());
+        let mut images = self.controller.log().subscribe_cluster();
+        let mut disk = self.dir.subscribe();
         let mut leader = self.controller.log().subscribe_leader();
         let mut probes = self.probes.subscribe();
         loop {
@@ -171,7 +173,8 @@ impl BrokerLifecycle {
     async fn store_members(&self) {
         let mut images = self.controller.log().subscribe_cluster();
         loop {
-            let (dir, image) = (self.dir.clone(), self.controller.image());
+            let dir = self.dir.clone();
+            let image = self.controller.image();
             let (addresses, members): (_, Vec<_>) = (member_addresses(&image), image.quorum().cloned().collect());
             drop(image);
             let stored = blocking_on(&*self.env.tasks, Pool::Background, move || dir.store_member_addresses(addresses));

@@ -73,7 +73,8 @@ impl Registration {
         max_wait: Duration,
     ) -> Result<BrokerEpochs, StartError> {
         let request = RegisterBroker { broker_id: node_id, ..self.0.clone() };
-        let (deadline, mut warn_at) = (Instant::now() + max_wait, Instant::now() + WARNING_INTERVAL);
+        let deadline = Instant::now() + max_wait;
+        let mut warn_at = Instant::now() + WARNING_INTERVAL;
         loop {
             let replaces = controller.image().node(node_id).map_or(-1, |broker| broker.epoch);
             let request = RegisterBroker { previous_epoch: Some(replaces), ..request.clone() };

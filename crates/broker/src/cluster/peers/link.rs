@@ -157,7 +157,8 @@ impl LinkTask {
     /// Logs a connection error. A TLS or authentication error indicates a misconfiguration and is logged as a warning
     /// unless it repeats the previous warning. Other errors are logged at debug level.
     fn log_connect_error(&mut self, error: io::Error) {
-        let (node, reason) = (&self.address, error.to_string());
+        let node = &self.address;
+        let reason = error.to_string();
         let is_persistent = matches!(error.kind(), io::ErrorKind::Other | io::ErrorKind::InvalidData);
         if is_persistent && self.last_warning.as_ref() != Some(&reason) {
             warn!(%node, "cannot establish an inter-node connection; check the TLS and SASL settings of both nodes: {reason}");
@@ -170,9 +171,12 @@ impl LinkTask {
     /// Sends requests and receives responses until the connection is lost, and returns the cause.
     async fn run_connection(&mut self, stream: Box<dyn Stream>, first: QueuedRequest) -> io::Error {
         let (mut reader, mut writer) = tokio::io::split(stream);
-        let (mut output, mut input) = (BytesMut::new(), BytesMut::new());
-        let (mut in_flight, mut last_id) = (VecDeque::new(), 0);
-        let (link, connection) = (self.id, self.connections);
+        let mut output = BytesMut::new();
+        let mut input = BytesMut::new();
+        let mut in_flight = VecDeque::new();
+        let mut last_id = 0;
+        let link = self.id;
+        let connection = self.connections;
         let mut push = |request: QueuedRequest, output: &mut BytesMut, in_flight: &mut VecDeque<InFlightRequest>| {
             let QueuedRequest { cluster_id, kind, body, reply } = request;
             last_id += 1;
@@ -187,11 +191,13 @@ impl LinkTask {
         let (reply, mut announced) = oneshot::channel();
         let is_raft = self.class == TrafficClass::Raft;
         if let Some(own) = self.peers.upgrade().filter(|_| is_raft).and_then(|peers| peers.own_info()) {
-            let (cluster_id, kind) = (first.cluster_id.clone(), PeerRequestType::Discovery);
+            let cluster_id = first.cluster_id.clone();
+            let kind = PeerRequestType::Discovery;
             push(QueuedRequest { cluster_id, kind, body: own.encode(), reply }, &mut output, &mut in_flight);
         }
         push(first, &mut output, &mut in_flight);
-        let (mut lost, mut needs_flush) = (self.status.lost.subscribe(), false);
+        let mut lost = self.status.lost.subscribe();
+        let mut needs_flush = false;
         let mut responded_at = None;
         let close_reason: io::Error = loop {
             if is_raft && let Ok(Ok(response)) = announced.try_recv() {

@@ -145,7 +145,8 @@ impl Peers {
             true => (controller_dialer.clone(), None),
             false => (Dialer::new(env, config, &resolver, brokers)?, Some(brokers.config.name.clone())),
         };
-        let (log, controller) = (ArcSwapOption::empty(), ArcSwapOption::empty());
+        let log = ArcSwapOption::empty();
+        let controller = ArcSwapOption::empty();
         Ok(Arc::new_cyclic(|weak_self| Peers {
             env: env.clone(),
             resolver,

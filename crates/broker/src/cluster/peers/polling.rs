@@ -88,8 +88,8 @@ impl Polling {
         let receiver = mailbox.receiver.clone();
         Ok(Box::pin(async move {
             let mut receiver = receiver.lock().await;
-            let (mut next, mut response) =
-                (timeout(MAX_POLL_WAIT, receiver.recv()).await.ok().flatten(), BytesMut::new());
+            let mut next = timeout(MAX_POLL_WAIT, receiver.recv()).await.ok().flatten();
+            let mut response = BytesMut::new();
             while let Some(QueuedRequest { kind, body, reply, .. }) = next {
                 peer::put_polled(&mut response, kind, &body);
                 // The message counts as sent. If the response is lost, Raft resends the message.
@@ -110,7 +110,8 @@ impl Polling {
 impl Peers {
     /// Polls all possible leaders and candidates whenever no leader contacts this node, until `log` stops.
     pub(super) async fn poll_while_unreachable(self: Arc<Self>, log: Arc<LocalLog>) {
-        let (mut leader, mut silent_checks) = (log.subscribe_leader(), 0u32);
+        let mut leader = log.subscribe_leader();
+        let mut silent_checks = 0u32;
         while leader.wait_for(|leader| !leader.is_active_leader).await.is_ok() && log.is_running() {
             sleep(CHECK_INTERVAL).await;
             // An observer starts no election, so it keeps reporting a leader that has stopped contacting it.

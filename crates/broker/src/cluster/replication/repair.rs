@@ -68,7 +68,8 @@ impl ReplicaRepairer {
     }
 
     async fn run(&self) {
-        let (mut logged, mut confirmations) = (LoggedRanges::new(), Confirmations::new());
+        let mut logged = LoggedRanges::new();
+        let mut confirmations = Confirmations::new();
         loop {
             let corrupt = self.partitions.corrupt_partitions();
             let keys: HashSet<_> = corrupt.iter().map(|partition| partition.key).collect();
@@ -104,7 +105,8 @@ impl ReplicaRepairer {
             }
             for range in &ranges {
                 let from_offset = *logged.entry((partition.key, range.segment, range.to_offset)).or_insert_with(|| {
-                    let (from_offset, to_offset) = (range.from_offset, range.to_offset);
+                    let from_offset = range.from_offset;
+                    let to_offset = range.to_offset;
                     warn!(
                         topic = %partition.topic, partition = %index, file = range.file_name(), %from_offset, %to_offset,
                         "records are corrupt or missing in the local log; requesting them from other replicas"
@@ -273,7 +275,8 @@ impl ReplicaRepairer {
     /// records that follow that range. The local copy could otherwise be the last one.
     async fn maybe_rebuild(&self, partition: &Arc<Partition>, confirmations: &mut Confirmations) {
         let Some(from) = partition.rebuild_offset() else { return };
-        let (node_id, key) = (self.settings.node_id(), partition.key);
+        let node_id = self.settings.node_id();
+        let key = partition.key;
         let has_other_leader = |metadata: &PartitionMetadata| metadata.leader >= 0 && metadata.leader != node_id;
         let Some(PartitionMetadata { leader, leader_epoch, .. }) = self.metadata(key).filter(has_other_leader) else {
             return;
@@ -285,7 +288,8 @@ impl ReplicaRepairer {
         if self.confirm_records(partition, leader, &mut confirmation.next).await
             && let Some(metadata) = self.metadata(key).filter(|metadata| metadata.leader_epoch == leader_epoch)
         {
-            let (partition, max_lag_ms) = (partition.clone(), self.settings.config().replica_lag_time_max_ms);
+            let partition = partition.clone();
+            let max_lag_ms = self.settings.config().replica_lag_time_max_ms;
             let offsets = (from, confirmation.next);
             let rebuild = move || partition.maybe_rebuild(offsets, node_id, &metadata, max_lag_ms);
             blocking_on(&*self.env.tasks, Pool::Background, rebuild).await;

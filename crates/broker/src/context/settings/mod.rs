@@ -90,7 +90,8 @@ impl LiveSettings {
     /// Applies the dynamic configs one at a time, skipping with a warning each one that is invalid in combination with
     /// those before it.
     fn resolve_skipping_invalid(&self, cluster_wide: &Configs, per_broker: &Configs) -> (Settings, BrokerConfig) {
-        let (mut accepted_cluster_wide, mut accepted_per_broker) = (Configs::new(), Configs::new());
+        let mut accepted_cluster_wide = Configs::new();
+        let mut accepted_per_broker = Configs::new();
         let mut last = (Settings::clone(&self.static_settings.load()), BrokerConfig::clone(&self.static_config.load()));
         for (is_per_broker, (key, value)) in
             cluster_wide.iter().map(|entry| (false, entry)).chain(per_broker.iter().map(|entry| (true, entry)))

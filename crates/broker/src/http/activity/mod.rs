@@ -80,7 +80,8 @@ impl Activity {
         self: &Arc<Self>,
         job: impl FnOnce(&Activity) -> T + Send + 'static,
     ) -> Option<T> {
-        let (activity, lock) = (self.clone(), self.job_lock.clone().lock_owned().await);
+        let activity = self.clone();
+        let lock = self.job_lock.clone().lock_owned().await;
         let job = move || {
             let _lock = lock;
             job(&activity)
@@ -191,7 +192,8 @@ impl Activity {
     /// Samples the counters, which never waits for the disk.
     async fn sample_traffic(self: Arc<Self>) {
         let MonitoredBroker { env, metrics, partitions, .. } = &*self.broker;
-        let (mut rates, mut latencies) = (RateSampler::default(), HistogramWindow::default());
+        let mut rates = RateSampler::default();
+        let mut latencies = HistogramWindow::default();
         let mut previous_ms = env.clock.monotonic_ms();
         loop {
             let time_ms = self.next_sample_time(TRAFFIC_INTERVAL_MS).await;
@@ -315,7 +317,8 @@ impl<'a> Scan<'a> {
         offsets: impl Iterator<Item = &'a CommittedOffset>,
     ) -> impl Iterator<Item = (TopicId, PartitionId, LagAmount)> {
         offsets.filter_map(|committed| {
-            let (topic, index) = (self.image.topic_by_id(committed.topic_id)?, committed.partition);
+            let topic = self.image.topic_by_id(committed.topic_id)?;
+            let index = committed.partition;
             topic.partition(index).filter(|state| state.leader == self.node_id && committed.offset.0 >= 0)?;
             let Some((_, end)) = self.broker.partitions.offset_range(topic, index).filter(|_| self.reports_as_leader)
             else {

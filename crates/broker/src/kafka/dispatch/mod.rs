@@ -157,7 +157,8 @@ impl Api {
     ) -> BoxFuture<'static, HandledRequest> {
         let start = Instant::now();
         let image = self.controller.image();
-        let (quotas, items) = (image.quotas().clone(), cost(&body, &image));
+        let quotas = image.quotas().clone();
+        let items = cost(&body, &image);
         let meter = (!quotas.is_empty() && self.is_throttled(&origin, &body))
             .then(|| Arc::new(Meter::new(quotas, self.quotas.clone(), self.clock.clone())));
         let mut call = ApiCall { origin, header, access: None, meter: meter.clone() };
@@ -167,7 +168,8 @@ impl Api {
                 Ok(()) => {
                     // The metadata image is taken only after catching up with the quorum (`metadata.read.quorum`), so
                     // that the request is authorized against up-to-date ACLs.
-                    let (config, image) = (self.cluster.settings.config(), self.image());
+                    let config = self.cluster.settings.config();
+                    let image = self.image();
                     call.access = Access::new(&call.origin, config, image, &self.audit, call.api());
                     self.dispatch(&call, body).await
                 }
@@ -214,7 +216,8 @@ macro_rules! dispatch {
             }
 
             async fn dispatch(&self, call: &ApiCall, body: RequestBody) -> Reply {
-                let (access, config) = (call.access.as_ref(), || self.cluster.settings.config());
+                let access = call.access.as_ref();
+                let config = || self.cluster.settings.config();
                 let open = || Access::unconditional(&call.origin, config(), self.image(), &self.audit, call.api());
                 match body { $(RequestBody::$name(request) => match authorize(request, access, &open) {
                     Ok((permit, finisher)) => {

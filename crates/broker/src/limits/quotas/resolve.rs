@@ -22,7 +22,8 @@ type EntityPart<'a> = Option<Option<&'a str>>;
 /// entity without that component.
 pub(crate) fn client_quota(quotas: &Quotas, key: &str, user: &str, client_id: &str) -> Option<ResolvedQuota> {
     let (named_user, named_client): (EntityPart<'_>, EntityPart<'_>) = (Some(Some(user)), Some(Some(client_id)));
-    let (default_user, default_client) = (Some(None), Some(None));
+    let default_user = Some(None);
+    let default_client = Some(None);
     let order = [
         (named_user, named_client),
         (named_user, default_client),

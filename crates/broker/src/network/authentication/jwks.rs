@@ -163,7 +163,8 @@ impl IdentityProvider {
         let json = match &self.config.jwks {
             url @ Url::Http { .. } => self.downloader.as_ref().ok_or("no HTTP client")?.get(url).await?,
             Url::File(path) => {
-                let (disk, path) = (self.env.disk.clone(), path.clone());
+                let disk = self.env.disk.clone();
+                let path = path.clone();
                 let read = blocking(&*self.env.tasks, move || read_file(&*disk, &path, MAX_BYTES as u64)).await;
                 read.ok_or("the broker is shutting down")??.ok_or("file not found")?.into()
             }

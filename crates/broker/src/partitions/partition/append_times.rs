@@ -70,7 +70,8 @@ impl AppendTimes {
         if next.offset <= offset {
             return Some(next.time_ms);
         }
-        let (offsets, time) = (next.offset - before.offset, next.time_ms - before.time_ms);
+        let offsets = next.offset - before.offset;
+        let time = next.time_ms - before.time_ms;
         let fraction = (offset - before.offset) as f64 / offsets as f64;
         Some(before.time_ms + (time as f64 * fraction) as i64)
     }

@@ -58,7 +58,8 @@ impl Partition {
         if !is_only_copy && self.roll_if_idle(now_ms) {
             // No appends trigger the next compaction, and the other replicas cannot remove tombstones without it.
             let state = self.state.lock();
-            let (checked_below, next_expiry_ms) = (state.cleaner.checked_below, state.cleaner.next_expiry_ms);
+            let checked_below = state.cleaner.checked_below;
+            let next_expiry_ms = state.cleaner.next_expiry_ms;
             options.min_cleanable_dirty_ratio = 0.0;
             options.checks_tombstones =
                 removal_offset > 0 && (removal_offset != checked_below || now_ms >= next_expiry_ms);
@@ -93,7 +94,8 @@ impl Partition {
 
     fn record_compaction(&self, compaction: &Compaction, removal_offset: Offset, result: CompactionResult) {
         let CompactionResult { first_dirty_offset, bytes_before, bytes_after, next_expiry_ms } = result;
-        let (topic, partition) = (&self.topic, self.key.index);
+        let topic = &self.topic;
+        let partition = self.key.index;
         let mut state = self.state.lock();
         // After a deletion, the checkpoint entry may belong to a new topic with the same name. After a truncation, the
         // result would mark records as compacted that were appended later.
@@ -209,7 +211,8 @@ impl Partition {
         now_ms: i64,
         reason: &str,
     ) -> Result<(), String> {
-        let (at, log_end) = (leader_log_start.max(state.log.log_start_offset()), state.log.log_end_offset());
+        let at = leader_log_start.max(state.log.log_start_offset());
+        let log_end = state.log.log_end_offset();
         self.reset_log(state, at, diverges_at, now_ms)?;
         warn!(topic = %self.topic, partition = %self.key.index, %log_end,
             "discarded this replica's records and replicating them again, because {reason}");
@@ -217,7 +220,8 @@ impl Partition {
     }
 
     fn handle_compaction_error(&self, e: &CompactionError) {
-        let (topic, partition) = (&self.topic, self.key.index);
+        let topic = &self.topic;
+        let partition = self.key.index;
         let mut state = self.state.lock();
         match e {
             CompactionError::Aborted => {}

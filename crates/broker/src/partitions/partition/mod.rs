@@ -190,7 +190,8 @@ impl Partition {
         checkpoints: Arc<Checkpoints>,
         group_commit: Arc<GroupCommit>,
     ) -> Self {
-        let (dir, metrics) = (group_commit.dir.clone(), group_commit.metrics.clone());
+        let dir = group_commit.dir.clone();
+        let metrics = group_commit.metrics.clone();
         let PartitionParams { key, topic, opened_at, mut log, config, metadata, high_watermark } = params;
         let role = Role::new(node_id, metadata, &mut log, high_watermark, &config, now_ms);
         log.advance_high_watermark(role.high_watermark());

@@ -128,7 +128,8 @@ impl Partition {
     /// Records that no other replica can supply the range, which postpones the next repair attempt.
     pub(crate) fn mark_unrepairable(&self, range: CorruptRange, verdict: RepairVerdict) {
         let mut state = self.state.lock();
-        let (topic, partition) = (&self.topic, self.key.index);
+        let topic = &self.topic;
+        let partition = self.key.index;
         let CorruptRange { from_offset, to_offset, .. } = range;
         match verdict {
             _ if state.repair.verdict(&range) == Some(verdict) => {}
@@ -248,7 +249,9 @@ impl Partition {
         if !can_discard || metadata.elr().contains(&node_id) || state.rejection.is_some() {
             return;
         }
-        let (topic, partition, offset) = (&self.topic, self.key.index, offset.max(state.log.log_start_offset()));
+        let topic = &self.topic;
+        let partition = self.key.index;
+        let offset = offset.max(state.log.log_start_offset());
         let end = state.log.end_after_truncation(offset).map_err(|e| e.to_string());
         // The leader may have other records at the offsets that are not known to be committed.
         let save_from = confirmed_end.min(state.role.high_watermark()).max(offset);

@@ -61,7 +61,8 @@ impl Partition {
         let mut state = self.state.lock();
         let State { role, log, .. } = &mut *state;
         let Role::Leader(leader) = role else { return Err(ErrorCode::NotLeaderOrFollower) };
-        let (epoch, end_offset) = (leader.epoch(), leader.log_end_offset());
+        let epoch = leader.epoch();
+        let end_offset = leader.log_end_offset();
         // The current epoch is not in the log's epoch cache until it has a record.
         let epoch_end = |requested_epoch| match requested_epoch == epoch {
             true => EpochEnd { epoch, end_offset },
@@ -198,7 +199,8 @@ impl Partition {
             }
             FollowerAction::Ignore => return NextFetch::ResetSession,
             FollowerAction::Overlap { first } => {
-                let (topic, partition) = (&self.topic, self.key.index);
+                let topic = &self.topic;
+                let partition = self.key.index;
                 error!(%topic, %partition, base_offset = %first, log_end_offset = %local_log.end,
                     "the leader sent a batch that starts before this replica's log end offset; discarding the \
                      response and retrying after a backoff");
@@ -385,7 +387,8 @@ impl Partition {
     /// high watermark, or after a crash, below the last checkpointed high watermark. Records below `acked_end` may have
     /// been acknowledged.
     fn report_truncation(&self, truncated: Range<Offset>, acked_end: Offset, lost: Option<Range<Offset>>) {
-        let (topic, partition) = (&self.topic, self.key.index);
+        let topic = &self.topic;
+        let partition = self.key.index;
         if !truncated.is_empty() {
             self.metrics.truncated_records.inc_by(truncated.end.0.abs_diff(truncated.start.0));
             if acked_end <= truncated.start {

@@ -56,7 +56,8 @@ impl Partition {
         if !state.has_other_replicas || !state.role.is_leader() || state.rejection.is_some() || self.is_incomplete() {
             return None;
         }
-        let (topic_id, partition) = (self.key.topic_id, self.key.index);
+        let topic_id = self.key.topic_id;
+        let partition = self.key.index;
         let end = state.role.high_watermark().min(state.markers.deletion_limit.unwrap_or(Offset::MAX));
         let offset = state.log.start_after_retention(now_ms, end);
         let offset = offset
@@ -142,7 +143,8 @@ impl Partition {
         if log_start <= self.committed_start() {
             return;
         }
-        let (topic, index) = (self.topic.as_str(), self.key.index);
+        let topic = self.topic.as_str();
+        let index = self.key.index;
         self.checkpoints.set_offsets(topic, index, self.checkpoints.get(topic, index).recovery_point, log_start);
         // The deletion proceeds after an error, because it may free the space that the write needs.
         let _ = self.checkpoints.write();

@@ -40,7 +40,8 @@ impl Partition {
         if state.log.synced_offset() < state.log.log_end_offset() && self.queue_sync(&mut state) {
             self.finish_syncs(&mut state);
         }
-        let (log, mut end_offset) = (&state.log, state.log.log_end_offset());
+        let log = &state.log;
+        let mut end_offset = state.log.log_end_offset();
         let is_flushed = log.synced_offset() >= end_offset && !self.dir.has_failed();
         if state.role.epoch() != leader_epoch || state.rejection.is_some() || !is_flushed {
             return None;

@@ -208,7 +208,8 @@ impl Partition {
     /// lowers that.
     fn assert_can_publish(&self, state: &State, high_watermark: Offset) {
         let published = self.high_watermark.load(Ordering::Acquire);
-        let (start, end) = (state.log.log_start_offset(), state.log.log_end_offset());
+        let start = state.log.log_start_offset();
+        let end = state.log.log_end_offset();
         assert!(
             state.log.is_failed() || (start.max(published)..=end).contains(&high_watermark),
             "the high watermark of {}-{} cannot go from {published} to {high_watermark} in the log {start}..{end}",
@@ -231,14 +232,17 @@ impl Partition {
     pub(crate) fn checkpoint(&self) {
         // The lock prevents a concurrent truncation from leaving the checkpoint above the log end offset.
         let state = self.state.lock();
-        let (topic, index, offsets) = (self.topic.as_str(), self.key.index, self.offsets());
+        let topic = self.topic.as_str();
+        let index = self.key.index;
+        let offsets = self.offsets();
         self.checkpoints.set_offsets(topic, index, state.log.synced_offset(), offsets.log_start);
         self.checkpoints.set_high_watermark(topic, index, offsets.high_watermark);
     }
 
     /// Copies the flushed part of the high watermark to the in-memory checkpoints, and returns whether that raised it.
     pub(crate) fn checkpoint_high_watermark(&self) -> bool {
-        let (topic, index) = (self.topic.as_str(), self.key.index);
+        let topic = self.topic.as_str();
+        let index = self.key.index;
         let checkpointed = self.checkpoints.high_watermark(topic, index);
         if self.offsets().high_watermark <= checkpointed {
             return false;

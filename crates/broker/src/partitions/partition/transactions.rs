@@ -106,7 +106,8 @@ impl Partition {
         now_ms: i64,
     ) -> Result<WrittenMarkers, ProduceError> {
         let mut state = self.state.lock();
-        let (image, leader_epoch) = (latest_image(), state.role.epoch());
+        let image = latest_image();
+        let leader_epoch = state.role.epoch();
         self.check_leads_transactions(&state, &image)?;
         let awaited = |producer_id: i64| {
             let ended = image.ended_transactions_of(producer_id);
@@ -118,7 +119,8 @@ impl Partition {
             let open = state.log.producers().iter().filter(|(_, producer)| producer.current_txn_first_offset >= 0);
             to_check.extend(open.map(|(producer_id, _)| producer_id));
         }
-        let (is_confirmed, mut failure) = (confirmed_epoch == Some(leader_epoch), None);
+        let is_confirmed = confirmed_epoch == Some(leader_epoch);
+        let mut failure = None;
         for producer_id in to_check {
             match self.write_markers_of(&mut state, &image, producer_id, is_confirmed, now_ms) {
                 Ok(()) => {}
@@ -137,7 +139,9 @@ impl Partition {
             return Err(e);
         }
         state.markers.checked_epoch = Some(leader_epoch);
-        let (topic_id, partition, mut markers) = (self.key.topic_id, self.key.index, Vec::new());
+        let topic_id = self.key.topic_id;
+        let partition = self.key.index;
+        let mut markers = Vec::new();
         for &producer_id in producer_ids {
             let report = |sequence| ReplicatedMarker { topic_id, partition, leader_epoch, producer_id, sequence };
             markers.extend(awaited(producer_id).map(report));
@@ -207,7 +211,8 @@ impl Partition {
     }
 
     fn report_resolution(&self, resolution: Resolution, first_offset: Offset) {
-        let (topic, partition) = (&self.topic, self.key.index);
+        let topic = &self.topic;
+        let partition = self.key.index;
         match resolution {
             Resolution::Retained(Marker { producer, is_commit, .. }) => {
                 warn!(%topic, %partition, producer_id = producer.id, %first_offset, is_commit,
@@ -242,7 +247,8 @@ impl Partition {
     /// next transaction.
     pub(crate) fn limit_deletion(&self, latest_image: &dyn Fn() -> Arc<Image>) -> Offset {
         let mut state = self.state.lock();
-        let (image, mut limit) = (latest_image(), state.role.high_watermark());
+        let image = latest_image();
+        let mut limit = state.role.high_watermark();
         // A log with an unreliable state reports no markers, and only deletion removes a range that cannot be repaired.
         if image.ended_transactions_after(Offset::UNKNOWN).next().is_some() && !state.log.has_unreliable_transactions()
         {

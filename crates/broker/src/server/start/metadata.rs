@@ -88,7 +88,8 @@ pub(super) async fn unless_failed<T>(
     controller: &ControllerHandle,
     step: impl Future<Output = T>,
 ) -> Result<T, StartError> {
-    let (log, mut leader) = (controller.log(), controller.log().subscribe_leader());
+    let log = controller.log();
+    let mut leader = controller.log().subscribe_leader();
     // A log that fails also publishes that it has no leader.
     let failure = async { drop(leader.wait_for(|_| log.has_failed()).await) };
     tokio::select! {
@@ -125,7 +126,8 @@ impl Opener<'_> {
             }
             opened => opened?,
         };
-        let (level, supported) = (opened.image().feature_level(), node.supported_level);
+        let level = opened.image().feature_level();
+        let supported = node.supported_level;
         if level > supported {
             return Err(StartError::FeatureLevel(FeatureLevelError::NodeTooOld { level, supported }));
         }
@@ -176,7 +178,8 @@ impl Opener<'_> {
     /// `copied` is the log's image if the only `reason` to distrust the log is that it is a copy. Returns `false` if
     /// the log was kept.
     async fn discard(&self, node: &mut JoiningNode, reason: &str, copied: Option<&Image>) -> Result<bool, StartError> {
-        let (disk, data_dir) = (&*self.env.disk, &self.config.data_dir);
+        let disk = &*self.env.disk;
+        let data_dir = &self.config.data_dir;
         let cluster_id = self.dir.identity().cluster_id.clone();
         let own_info = DiscoveryInfo { is_copy: copied.is_some(), ..node.discovery_info(Some(&cluster_id)) };
         if !OpenedLog::is_missing(disk, data_dir)?
@@ -207,7 +210,8 @@ impl Opener<'_> {
     ) -> Result<bool, StartError> {
         self.peers.set_discovery_info(own_info.clone());
         let started = Instant::now();
-        let (mut stable_since, mut warn_at) = (started, started + STABLE_CONTROLLER_PERIOD);
+        let mut stable_since = started;
+        let mut warn_at = started + STABLE_CONTROLLER_PERIOD;
         while stable_since.elapsed() < STABLE_CONTROLLER_PERIOD {
             sleep(DISCOVERY_INTERVAL).await;
             let responses = self.peers.discover(addresses).await;

@@ -182,7 +182,8 @@ impl Node {
         settings.refresh(&image);
         let config = settings.config();
         dir.check_space(config.min_free_bytes);
-        let (checkpoints, pool) = (checkpoints.clone(), BlockPool::default());
+        let checkpoints = checkpoints.clone();
+        let pool = BlockPool::default();
         let metrics = self.network.metrics.clone();
         let fetch_sessions =
             Arc::new(FetchSessions::new(config.max_fetch_sessions, config.memory_limit_bytes, env.random.clone()));
@@ -347,7 +348,8 @@ impl Components {
     ) -> Result<(), StartError> {
         self.lifecycle.wait_for_cluster_formation().await;
         self.lifecycle.wait_for_elections().await;
-        let (controller, config) = (&self.controller, settings.config());
+        let controller = &self.controller;
+        let config = settings.config();
         // In a cluster, creating the initial users and topics may have to wait for nodes that are still starting.
         let is_standalone = controller.image().quorum().next().is_none();
         let timeout =

@@ -143,7 +143,8 @@ async fn build_report(
     dir: &DataDir,
     survivor: &SurvivingLog,
 ) -> Result<(RecoveryReport, QuorumMember), RecoverError> {
-    let (image, directory_id) = (survivor.image(), dir.identity().directory_id);
+    let image = survivor.image();
+    let directory_id = dir.identity().directory_id;
     let (own_member, other_members): (Vec<_>, _) =
         image.quorum().cloned().partition(|member| member.directory_id.uuid() == directory_id);
     let own_member =

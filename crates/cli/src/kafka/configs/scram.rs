@@ -49,7 +49,8 @@ pub async fn alter(
     let mut changes = Vec::new();
     for (key, value) in added {
         let mechanism = parse_mechanism(&key)?;
-        let (mut password, mut iterations) = (None, DEFAULT_ITERATIONS);
+        let mut password = None;
+        let mut iterations = DEFAULT_ITERATIONS;
         for (key, value) in parse_configs(&value)? {
             match key.as_str() {
                 "password" => password = Some(Password::new(value)),

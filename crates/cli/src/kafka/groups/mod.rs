@@ -236,7 +236,8 @@ fn capitalize(word: &str) -> String {
 }
 
 async fn delete(client: &mut Client, groups: &[String]) -> Result<(), CliError> {
-    let (mut deleted, mut failed) = (Vec::new(), Vec::new());
+    let mut deleted = Vec::new();
+    let mut failed = Vec::new();
     for group in groups {
         match client.delete_group(group).await {
             Ok(()) => deleted.push(format!("'{group}'")),

@@ -159,7 +159,8 @@ fn parse_plan(text: &str, args: &Args) -> Result<BTreeMap<String, Offsets>, CliE
             [offset, partition, topic, group] => (group, topic, partition, offset),
             _ => return Err(invalid()),
         };
-        let (partition, offset) = (partition.parse().map_err(|_| invalid())?, offset.parse().map_err(|_| invalid())?);
+        let partition = partition.parse().map_err(|_| invalid())?;
+        let offset = offset.parse().map_err(|_| invalid())?;
         plan.entry(group.clone()).or_default().insert((topic.clone(), partition), offset);
     }
     Ok(plan)

@@ -52,7 +52,9 @@ impl Locations {
 
     /// Describes the state of a replica's move to the directory `target`.
     pub fn describe(&self, replica: &Replica, target: &str) -> String {
-        let (id, partition, name) = (replica.0, partition_name(&replica.1), replica_name(replica));
+        let id = replica.0;
+        let partition = partition_name(&replica.1);
+        let name = replica_name(replica);
         match (self.current.get(replica), self.future.get(replica)) {
             (None, _) => format!(
                 "Partition {partition} is not found in any live log dir on broker {id}. There is likely an offline \
@@ -85,7 +87,8 @@ pub async fn start_moves(client: &mut Client, mut pending: LogDirs, timeout: Dur
     let started = Instant::now();
     loop {
         for (replica, dir) in std::mem::take(&mut pending) {
-            let (id, partition) = (replica.0, partition_name(&replica.1));
+            let id = replica.0;
+            let partition = partition_name(&replica.1);
             match request_move(client, &replica, &dir).await? {
                 Ok(()) => print_line(&format!(
                     "Successfully started moving log directory to {dir} for replica {partition} with broker {id} "
@@ -98,7 +101,8 @@ pub async fn start_moves(client: &mut Client, mut pending: LogDirs, timeout: Dur
             return Ok(());
         }
         if started.elapsed() >= timeout {
-            let (s, replicas) = (plural(pending.len()), join(pending.keys().map(replica_name), ","));
+            let s = plural(pending.len());
+            let replicas = join(pending.keys().map(replica_name), ",");
             return Err(CliError::Failed(format!(
                 "Timed out before log directory move{s} could be started for: {replicas}"
             )));

@@ -109,7 +109,8 @@ async fn run_action(args: &Args) -> Result<(), CliError> {
 
 async fn generate(client: &mut Client, args: &Args, path: &Path) -> Result<(), CliError> {
     let topics = read_topics(path)?;
-    let (repeated_brokers, repeated_topics) = (duplicates(&args.broker_list), duplicates(&topics));
+    let repeated_brokers = duplicates(&args.broker_list);
+    let repeated_topics = duplicates(&topics);
     if !repeated_brokers.is_empty() {
         return Err(error(format!("Broker list contains duplicate entries: [{}]", join(repeated_brokers, ", "))));
     }
@@ -137,8 +138,8 @@ async fn generate(client: &mut Client, args: &Args, path: &Path) -> Result<(), C
     let (names, partitions): (Vec<_>, Vec<_>) =
         names.into_iter().zip(partitions).filter(|(name, _)| current.contains_key(name)).unzip();
     let proposed = names.into_iter().zip(propose(&nodes, partitions)?).collect();
-    let (current, proposed) =
-        (with_log_dirs(client, current).await?, ReassignmentPlan { replicas: proposed, ..Default::default() });
+    let current = with_log_dirs(client, current).await?;
+    let proposed = ReassignmentPlan { replicas: proposed, ..Default::default() };
     print_line(&format!("Current partition replica assignment\n{}\n", current.to_json()))?;
     print_line(&format!("Proposed partition reassignment configuration\n{}", proposed.to_json()))
 }
@@ -216,7 +217,8 @@ async fn execute(client: &mut Client, args: &Args, plan: ReassignmentPlan) -> Re
         let rejected = rejected.into_iter().map(|(topic, partition, e)| ((topic, partition), e)).collect();
         return Err(rejection("Error reassigning partition(s):", &rejected));
     }
-    let (s, names) = (plural(targets.len()), join(plan.replicas.keys().map(partition_name), ","));
+    let s = plural(targets.len());
+    let names = join(plan.replicas.keys().map(partition_name), ",");
     print_line(&format!("Successfully started partition reassignment{s} for {names}"))?;
     start_moves(client, plan.log_dirs, Duration::from_millis(args.timeout)).await
 }
@@ -227,13 +229,15 @@ async fn verify(client: &mut Client, args: &Args, plan: &ReassignmentPlan) -> Re
     let current = current_replicas(&metadata, metadata.valid_topics().map(|topic| &topic.name))?;
     print_line("Status of partition reassignment:")?;
     for (key, target) in &plan.replicas {
-        let (name, replicas) = (partition_name(key), current.get(key).map_or(&[][..], Vec::as_slice));
+        let name = partition_name(key);
+        let replicas = current.get(key).map_or(&[][..], Vec::as_slice);
         print_line(&if moving.contains(key) {
             format!("Reassignment of partition {name} is still in progress.")
         } else if replicas == target {
             format!("Reassignment of partition {name} is completed.")
         } else {
-            let (replicas, target) = (join(replicas, ","), join(target, ","));
+            let replicas = join(replicas, ",");
+            let target = join(target, ",");
             format!(
                 "There is no active reassignment of partition {name}, but replica set is {replicas} rather than \
                  {target}."
@@ -254,7 +258,8 @@ async fn cancel_plan(client: &mut Client, args: &Args, plan: &ReassignmentPlan) 
         let heading = format!("Error cancelling partition reassignment{} for:", plural(rejected.len()));
         return Err(rejection(&heading, &rejected));
     }
-    let (s, names) = (plural(moving.len()), join(moving.iter().map(partition_name), ","));
+    let s = plural(moving.len());
+    let names = join(moving.iter().map(partition_name), ",");
     print_line(&match moving.is_empty() {
         true => "None of the specified partition reassignments are active.".to_owned(),
         false => format!("Successfully cancelled partition reassignment{s} for: {names}"),

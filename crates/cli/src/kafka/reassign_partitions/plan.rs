@@ -35,14 +35,17 @@ impl ReassignmentPlan {
     }
 
     fn parse(text: &str) -> Result<Self, CliError> {
-        let (mut plan, mut repeated) = (ReassignmentPlan::default(), BTreeSet::new());
+        let mut plan = ReassignmentPlan::default();
+        let mut repeated = BTreeSet::new();
         for entry in entries(text, "partitions")? {
             let key = (field(&entry, "topic", string)?, field(&entry, "partition", integer)?);
             let replicas = field(&entry, "replicas", |value| list(value, integer))?;
             if entry.get("log_dirs").is_some() {
                 let dirs = field(&entry, "log_dirs", |value| list(value, string))?;
                 if dirs.len() != replicas.len() {
-                    let (replicas, dirs, name) = (join(&replicas, ", "), join(&dirs, ", "), partition_name(&key));
+                    let replicas = join(&replicas, ", ");
+                    let dirs = join(&dirs, ", ");
+                    let name = partition_name(&key);
                     return Err(error(format!(
                         "Size of replicas list [{replicas}] is different from size of log dirs list [{dirs}] for \
                          partition {name}"

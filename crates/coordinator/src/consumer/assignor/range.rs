@@ -21,7 +21,8 @@ pub(super) fn assign(subscribers: &[Subscriber]) -> BTreeMap<String, Assignment>
     let mut assignments: BTreeMap<String, Assignment> = BTreeMap::new();
     for (topic_id, (partitions, members)) in by_topic {
         let count = members.len() as i32;
-        let (each, extra) = (partitions / count, partitions % count);
+        let each = partitions / count;
+        let extra = partitions % count;
         let mut next = 0;
         for (index, member_id) in members.into_iter().enumerate() {
             let end = next + each + i32::from((index as i32) < extra);

@@ -39,7 +39,9 @@ pub struct Matcher<'a> {
 impl<'a> Matcher<'a> {
     /// Creates a matcher with an empty cache and a new work limit.
     pub fn new(pattern: &'a Pattern) -> Self {
-        let (states, indexes, visited) = (Vec::new(), BTreeMap::new(), vec![0; pattern.states.len()]);
+        let states = Vec::new();
+        let indexes = BTreeMap::new();
+        let visited = vec![0; pattern.states.len()];
         Matcher { pattern, states, indexes, cache_bytes: 0, visited, transitions: 0, steps_left: BASE_STEPS }
     }
 
@@ -75,7 +77,8 @@ impl<'a> Matcher<'a> {
             _ if input_set & WORD != 0 => Side::Word,
             _ => Side::NonWord,
         };
-        let (mut stack, mut next) = (reached.to_vec(), Vec::new());
+        let mut stack = reached.to_vec();
+        let mut next = Vec::new();
         self.transitions += 1;
         while let Some(id) = stack.pop() {
             if std::mem::replace(&mut self.visited[id as usize], self.transitions) == self.transitions {

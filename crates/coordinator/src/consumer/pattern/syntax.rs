@@ -144,7 +144,8 @@ impl Converter<'_> {
             ClassSet::Item(item) => return self.class_item(item),
             ClassSet::BinaryOp(operation) => operation,
         };
-        let (left, right) = (self.class_set(&operation.lhs)?, self.class_set(&operation.rhs)?);
+        let left = self.class_set(&operation.lhs)?;
+        let right = self.class_set(&operation.rhs)?;
         Ok(match operation.kind {
             ClassSetBinaryOpKind::Intersection => left & right,
             ClassSetBinaryOpKind::Difference => left & !right,

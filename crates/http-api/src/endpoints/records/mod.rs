@@ -144,7 +144,8 @@ pub(crate) async fn read_records(
     }
     let has_start = params.offset.is_some() || params.timestamp_ms.is_some();
     let is_backward = params.order.map_or(!has_start, |order| order == RecordOrder::Newest);
-    let (filter, cursor) = (params.filter()?, params.cursor.as_deref().map(scan::parse_cursor).transpose()?);
+    let filter = params.filter()?;
+    let cursor = params.cursor.as_deref().map(scan::parse_cursor).transpose()?;
     let mut client = context.client().await;
     let source = Source::open(&context, &mut client, topic, params.partition, params.isolation()).await?;
     let start = match (params.offset, params.timestamp_ms) {
@@ -255,13 +256,15 @@ impl Source {
                 (None, Start::Time(_)) => lookup(&times).map(|offset| if offset < 0 { i64::MAX } else { offset }),
             };
             let within_log = || {
-                let (first, end) = (lookup(&firsts)?, lookup(&ends)?);
+                let first = lookup(&firsts)?;
+                let end = lookup(&ends)?;
                 let boundary = boundary.clone()?.clamp(first.min(end), end);
                 Ok(if is_backward { first.min(end)..boundary } else { boundary..end })
             };
             let (offsets, error) = within_log().map_or_else(|error| (None, Some(error)), |range| (Some(range), None));
             // A later request reads an unavailable partition from the same boundary.
-            let (has_boundary, retry_at) = (boundary.is_ok(), boundary.unwrap_or(0));
+            let has_boundary = boundary.is_ok();
+            let retry_at = boundary.unwrap_or(0);
             scan::PartitionRange { partition, offsets: offsets.unwrap_or(retry_at..retry_at), has_boundary, error }
         };
         Ok(self.partitions.clone().map(range).collect())

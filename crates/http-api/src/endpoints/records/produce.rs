@@ -148,19 +148,22 @@ pub(crate) async fn produce_records(
     }
     let view = context.view("POST /api/v1/topics/{topic}/records");
     view.require(Operation::Write, ResourceType::Topic, &topic)?;
-    let (account, mut client) = (context.state.accounts.of(&context.caller), context.client().await);
+    let account = context.state.accounts.of(&context.caller);
+    let mut client = context.client().await;
     let options = ProducerOptions { auto_create: false, delivery_timeout: KAFKA_REQUEST_TIMEOUT, ..Default::default() };
     let mut producer = match view.image.topic(&topic).and_then(|topic| account.take_producer(topic)) {
         Some(producer) => producer,
         None => Producer::open(&mut client, &topic, options).await?,
     };
     let info = producer.topic();
-    let (count, online) = (info.partitions.len(), info.partitions.iter().filter(|p| p.leader >= 0).collect::<Vec<_>>());
+    let count = info.partitions.len();
+    let online = info.partitions.iter().filter(|p| p.leader >= 0).collect::<Vec<_>>();
     let choice = context.state.gateway.env().random.next_u64() as usize % online.len().max(1);
     let any_partition = online.get(choice).map_or(0, |partition| partition.index);
     let mut partitions = Vec::new();
     for record in records {
-        let (key, value) = (decode(record.key)?, decode(record.value)?);
+        let key = decode(record.key)?;
+        let value = decode(record.value)?;
         let all = select_partitions(count, &topic, record.partition)?;
         let by_key = || key.as_ref().map_or(any_partition, |key| partition_for_key(key, all.end));
         let partition = record.partition.unwrap_or_else(by_key);

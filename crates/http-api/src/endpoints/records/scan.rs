@@ -106,7 +106,8 @@ impl Scan {
     }
 
     pub(super) async fn run(mut self, client: &mut Client) -> Result<RecordPage> {
-        let (mut records, mut response_bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut response_bytes = 0;
         while records.len() < self.limits.records && response_bytes < MAX_RESPONSE_BYTES {
             let Some(index) = self.next_lane() else { break };
             match self.lanes[index].matches.pop_front() {
@@ -154,7 +155,8 @@ impl Scan {
     async fn read_window(&mut self, client: &mut Client, index: usize, wanted: usize) -> Result<()> {
         let Scan { topic, fetcher, filter, is_backward, deadline, .. } = self;
         let lane = &mut self.lanes[index];
-        let (key, Range { start, end }) = ((topic.clone(), lane.range.partition), lane.range.offsets.clone());
+        let key = (topic.clone(), lane.range.partition);
+        let Range { start, end } = lane.range.offsets.clone();
         // A backward window is lost if the deadline or a quota interrupts it. One offset always needs only one fetch.
         let max_size = if *is_backward && !self.has_progress { 1 } else { self.limits.scanned - self.scanned };
         let size = lane.window.min(end - start).min(max_size.max(1) as i64);
@@ -164,7 +166,9 @@ impl Scan {
         fetcher.limits.partition_max_bytes =
             size.saturating_mul(BYTES_PER_OFFSET).clamp(FETCH_BYTES.start, FETCH_BYTES.end) as i32;
         let mut found = WindowMatches::default();
-        let (mut position, mut reached_ms, mut fetches) = (window.start, None, 0);
+        let mut position = window.start;
+        let mut reached_ms = None;
+        let mut fetches = 0;
         while position < window.end
             && (*is_backward || !found.is_full(wanted))
             && (fetches == 0 || Instant::now() < *deadline)

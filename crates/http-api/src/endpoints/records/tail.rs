@@ -54,7 +54,8 @@ pub(crate) async fn tail_records(
     Path(topic): Path<String>,
     Query(params): Query<TailParams>,
 ) -> Result<Response> {
-    let (filter, mut client) = (params.filter()?, new_client(&context));
+    let filter = params.filter()?;
+    let mut client = new_client(&context);
     let source = Source::open(&context, &mut client, topic, params.partition, params.isolation()).await?;
     // A frozen leader must not delay the caller's other tails for long.
     client.set_request_timeout(LOOKUP_TIMEOUT);
@@ -77,7 +78,8 @@ struct Tail {
 
 impl Tail {
     async fn run(&mut self, events: &EventSender) -> Error {
-        let (context, mut reported) = (self.context.clone(), self.unavailable());
+        let context = self.context.clone();
+        let mut reported = self.unavailable();
         events.send("records", Batch { unavailable: reported.clone(), ..Batch::default() }).await;
         let account = context.state.accounts.of(&context.caller);
         loop {
@@ -123,7 +125,8 @@ impl Tail {
     async fn next_batch(&mut self) -> Result<Batch> {
         // A partition that stays unavailable is reported in the batch.
         let _ = self.start_missing_partitions().await;
-        let (mut batch, mut matches) = (Batch::default(), Vec::new());
+        let mut batch = Batch::default();
+        let mut matches = Vec::new();
         for fetched in self.fetcher.poll(&mut self.client).await? {
             let key = (fetched.topic, fetched.partition);
             for record in fetched.result? {

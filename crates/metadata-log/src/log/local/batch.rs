@@ -106,7 +106,8 @@ pub fn encode_replicated(
     now_ms: i64,
 ) -> Result<Bytes, BatchTooLarge> {
     let mut builder = BatchBuilder::new().base_offset(offset).leader_epoch(epoch);
-    let (synced, position) = (synced_offset.to_be_bytes(), encode_position(offset, epoch));
+    let synced = synced_offset.to_be_bytes();
+    let position = encode_position(offset, epoch);
     let headers = [(SYNCED_HEADER_KEY, Some(&synced[..])), (POSITION_HEADER_KEY, Some(&position[..]))];
     builder.push(now_ms, None, Some(value), &headers);
     builder.build()
@@ -152,7 +153,8 @@ impl VerifiedBatch {
 
     /// Checks that the batch starts at offset `expected`, and that its epoch is at least `latest`.
     pub fn check_position(&self, expected: Offset, latest: LeaderEpoch) -> Result<(), BatchError> {
-        let (found, epoch) = (self.header.base_offset, self.header.partition_leader_epoch);
+        let found = self.header.base_offset;
+        let epoch = self.header.partition_leader_epoch;
         if found != expected {
             return Err(BatchError::Offset { found, expected });
         }

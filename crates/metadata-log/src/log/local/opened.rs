@@ -109,7 +109,8 @@ impl OpenedLog {
     ///
     /// Returns [`OpenError::Io`] if a file system operation fails.
     pub fn quarantine(disk: &dyn Disk, data_dir: &Path) -> Result<Option<PathBuf>, OpenError> {
-        let (dir, quarantine_dir) = (data_dir.join(DIRECTORY), data_dir.join(format!("{DIRECTORY}.damaged")));
+        let dir = data_dir.join(DIRECTORY);
+        let quarantine_dir = data_dir.join(format!("{DIRECTORY}.damaged"));
         if !disk.exists(&dir).map_err(OpenError::io(&dir))? {
             return Ok(None);
         }
@@ -132,7 +133,9 @@ impl OpenedLog {
     /// incomplete or in an unsupported format.
     pub async fn open(env: &Env, data_dir: PathBuf, options: LocalOptions) -> Result<Self, OpenError> {
         let location = LogLocation { disk: Arc::clone(&env.disk), dir: data_dir.join(DIRECTORY) };
-        let (job_location, job_options, now_ms) = (location.clone(), options.clone(), env.clock.wall_ms());
+        let job_location = location.clone();
+        let job_options = options.clone();
+        let now_ms = env.clock.wall_ms();
         let opened = blocking(&*env.tasks, move || open(&job_location, &job_options, now_ms)).await;
         let (state_file, recovered) = opened.ok_or(OpenError::Stopped)??;
         Ok(OpenedLog { env: env.clone(), location, state_file, options, recovered })
@@ -149,7 +152,8 @@ impl OpenedLog {
     ///
     /// Returns [`OpenError::Batch`] if an entry cannot be decoded.
     pub fn uncommitted_image(&self) -> Result<Image, OpenError> {
-        let (mut image, committed) = (self.image().clone(), self.image().offset());
+        let mut image = self.image().clone();
+        let committed = self.image().offset();
         let entries = self.recovered.restored.iter().flat_map(|restored| &restored.entries);
         disk::apply(&self.location, &mut image, entries.filter(|entry| entry.offset > committed), |_, _, _| ())?;
         Ok(image)
@@ -226,7 +230,8 @@ impl OpenedLog {
         let published = Arc::new(PublishedState::new(leader, Arc::new(image), timeline, log.reader()));
         *published.election_reason.lock() = "The node started as a standalone node.".to_owned();
         let (commands, mut inbox) = mpsc::channel(MAX_QUEUED_INPUTS);
-        let (tasks, handle) = (Arc::clone(&env.tasks), LocalLog { published: Arc::clone(&published), commands });
+        let tasks = Arc::clone(&env.tasks);
+        let handle = LocalLog { published: Arc::clone(&published), commands };
         let cx = LogContext { env, location, state_file, options, published, since_snapshot, snapshot: None };
         let writer = StandaloneWriter::new(cx, Box::new(log), node_id, epoch);
         tasks.spawn_control(Box::pin(async move {
@@ -258,7 +263,8 @@ impl OpenedLog {
         let leader = LeaderInfo { controller: None, epoch: restored.vote.epoch, is_active_leader: false };
         let published = Arc::new(PublishedState::new(leader, Arc::new(image), timeline, log.reader()));
         let (commands, inbox) = mpsc::channel(MAX_QUEUED_INPUTS);
-        let (tasks, handle) = (Arc::clone(&env.tasks), LocalLog { published: Arc::clone(&published), commands });
+        let tasks = Arc::clone(&env.tasks);
+        let handle = LocalLog { published: Arc::clone(&published), commands };
         let cx = LogContext { env, location, state_file, options, published, since_snapshot, snapshot: None };
         let membership = Membership { member_id: member, known_members, peers };
         tasks.spawn_control(Box::pin(Driver::new(cx, Box::new(log), membership, restored).run(inbox)));

@@ -44,7 +44,8 @@ pub(super) fn open(location: &LogLocation, options: &LocalOptions, now_ms: i64) 
     let mut image = snapshots::load_latest(location)?.unwrap_or_default();
     let snapshot_end = image.offset() + 1;
     let (log, recovery) = open_checked(location, options, snapshot_end, false, now_ms)?;
-    let (mut has_legacy_entries, mut timeline) = (false, Timeline::default());
+    let mut has_legacy_entries = false;
+    let mut timeline = Timeline::default();
     let mut since_snapshot = read_batches(location, &log, snapshot_end, &mut |batch, expected| {
         has_legacy_entries |= apply(&mut image, &mut timeline, batch, expected, log.log_end_offset())?;
         Ok(())
@@ -77,7 +78,8 @@ pub(crate) fn open_checked(
     if !is_end_known {
         check_truncated_data(location, &log)?;
     }
-    let (log_start_offset, log_end_offset) = (log.log_start_offset(), log.log_end_offset());
+    let log_start_offset = log.log_start_offset();
+    let log_end_offset = log.log_end_offset();
     if log_start_offset > snapshot_end {
         return Err(OpenError::MissingSnapshot { dir: location.dir.clone(), log_start_offset });
     }
@@ -150,7 +152,8 @@ fn open_log(
         _ => {}
     }
     let checkpointed = CheckpointedOffsets { log_start_offset: snapshot_end, recovery_point };
-    let (disk, dir) = (Arc::clone(&location.disk), location.dir.clone());
+    let disk = Arc::clone(&location.disk);
+    let dir = location.dir.clone();
     Ok(Log::open(disk, dir, META_TOPIC_ID, log_options, checkpointed, options.start, now_ms, BlockPool::default())?)
 }
 
@@ -194,8 +197,10 @@ pub(crate) fn read_batches(
     from: Offset,
     visit: &mut dyn FnMut(&VerifiedBatch, Offset) -> Result<(), BatchError>,
 ) -> Result<SinceSnapshot, OpenError> {
-    let (reader, end) = (log.reader(), log.log_end_offset());
-    let (mut next, mut total_bytes) = (from, 0);
+    let reader = log.reader();
+    let end = log.log_end_offset();
+    let mut next = from;
+    let mut total_bytes = 0;
     while next < end {
         let mut bytes = reader.read(next, READ_BYTES, true, end).map_err(|error| read_error(location, next, error))?;
         if bytes.is_empty() {

@@ -137,7 +137,8 @@ impl StandaloneWriter {
         let image = self.cx.published.image();
         image.quorum().next()?;
         let restored = disk::fully_committed_state(&image, latest_epoch);
-        let (state_file, state) = (self.cx.state_file.clone(), QuorumState::fully_committed(restored.vote));
+        let state_file = self.cx.state_file.clone();
+        let state = QuorumState::fully_committed(restored.vote);
         match blocking_on(&*self.cx.env.tasks, Pool::Metadata, move || state_file.write(state)).await? {
             Ok(()) => Some(restored),
             Err(error) => {
@@ -166,8 +167,10 @@ impl StandaloneWriter {
             Ok(log) => log,
             Err(reason) => return drop(reply.send(Err(ProposeError::Failed { reason }.into()))),
         };
-        let (epoch, now_ms) = (self.epoch, self.cx.env.clock.wall_ms());
-        let (location, published) = (self.cx.location.clone(), Arc::clone(&self.cx.published));
+        let epoch = self.epoch;
+        let now_ms = self.cx.env.clock.wall_ms();
+        let location = self.cx.location.clone();
+        let published = Arc::clone(&self.cx.published);
         let started_ms = published.metrics().flushes.start(self.cx.env.clock.monotonic_ms());
         let written = blocking_on(&*self.cx.env.tasks, Pool::Metadata, move || {
             let write_result = write(&mut log, epoch, now_ms, &proposal);
@@ -210,7 +213,8 @@ impl StandaloneWriter {
         self.cx.published.metrics().appended_entries.fetch_add(committed as u64, Ordering::Relaxed);
         self.cx.since_snapshot.entries += committed as u64;
         self.cx.since_snapshot.bytes += bytes;
-        let (before, now_ms) = (self.cx.published.image(), self.cx.env.clock.wall_ms());
+        let before = self.cx.published.image();
+        let now_ms = self.cx.env.clock.wall_ms();
         self.cx.published.add_events(timeline::proposal_events(&before, now_ms, &proposal.entries[..committed]));
         let image = if committed == proposal.entries.len() {
             proposal.image
@@ -239,7 +243,8 @@ impl StandaloneWriter {
         };
         tracing::info!(%dir, end_offset = %id.end_offset, epoch = %id.epoch, "metadata snapshot written");
         let Ok(mut log) = self.take_log() else { return };
-        let (location, now_ms) = (self.cx.location.clone(), self.cx.env.clock.wall_ms());
+        let location = self.cx.location.clone();
+        let now_ms = self.cx.env.clock.wall_ms();
         // No metadata can be committed until this deletion finishes, so it must not queue behind background work.
         let cleanup = blocking_on(&*self.cx.env.tasks, Pool::Metadata, move || {
             let result = snapshots::delete_covered_log(&location, &mut log, id, now_ms);
@@ -310,7 +315,8 @@ fn append(
 
 /// Checks that the proposal belongs to the current controller epoch and starts at the log end offset.
 fn validate_proposal(log: &Log, epoch: LeaderEpoch, proposal: &Proposal) -> Result<(), ProposeError> {
-    let (offset, log_end_offset) = (proposal.base_offset(), log.log_end_offset());
+    let offset = proposal.base_offset();
+    let log_end_offset = log.log_end_offset();
     if proposal.epoch != epoch {
         return Err(ProposeError::NotController { epoch: proposal.epoch });
     }

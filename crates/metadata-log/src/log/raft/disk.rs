@@ -93,10 +93,12 @@ pub(crate) fn open(
     now_ms: i64,
 ) -> Result<RecoveredLog, OpenError> {
     let mut image = snapshots::load_latest(location)?.unwrap_or_default();
-    let (log_start, prev_epoch) = (image.offset() + 1, image.epoch());
+    let log_start = image.offset() + 1;
+    let prev_epoch = image.epoch();
     let (log, recovery) = replay::open_checked(location, options, log_start, state.log_end > 0, now_ms)?;
     let end = log.log_end_offset();
-    let (mut entries, mut last_epoch) = (Vec::<LogEntry>::new(), prev_epoch);
+    let mut entries = Vec::<LogEntry>::new();
+    let mut last_epoch = prev_epoch;
     let mut received_ms = Vec::new();
     let mut since_snapshot = replay::read_batches(location, &log, log_start, &mut |batch, expected| {
         batch.check_position(expected, last_epoch)?;
@@ -118,13 +120,15 @@ pub(crate) fn open(
     if (!entries.is_empty() && last_epoch > vote.epoch) || log.latest_epoch() > last_epoch {
         return Err(OpenError::InvalidEpoch { dir: location.dir.clone(), epoch: last_epoch.max(log.latest_epoch()) });
     }
-    let (mut timeline, mut received_ms) = (Timeline::default(), received_ms.into_iter());
+    let mut timeline = Timeline::default();
+    let mut received_ms = received_ms.into_iter();
     let committed = entries.iter().take_while(|entry| entry.offset < vote.commit_end);
     apply(location, &mut image, committed, |before, offset, records| {
         timeline.replay(before, offset, received_ms.next().unwrap_or(now_ms), records, vote.commit_end);
     })?;
     since_snapshot.entries = (image.offset() + 1 - log_start) as u64;
-    let (applied, members) = (image.offset(), members(&image));
+    let applied = image.offset();
+    let members = members(&image);
     let restored = Some(RestoredState { vote, applied, members, log_start, prev_epoch, entries });
     Ok(RecoveredLog { log, image, timeline, since_snapshot, recovery, restored })
 }
@@ -174,8 +178,8 @@ pub(super) fn store(
     // A truncation is recorded before it happens. A new epoch is recorded before its first entry, so that recovery can
     // treat an entry with a higher epoch as corrupt. Usually neither applies, and this step writes nothing.
     if let Some(first_changed) = writes.iter().filter_map(WriteBatch::first_changed_offset).min() {
-        let (vote, log_end) =
-            (Vote { commit_end: stored.vote.commit_end, ..vote }, first_changed.min(log.log_end_offset()));
+        let vote = Vote { commit_end: stored.vote.commit_end, ..vote };
+        let log_end = first_changed.min(log.log_end_offset());
         state_file.write(QuorumState { vote, log_end, ..stored })?;
     }
     for write in writes {

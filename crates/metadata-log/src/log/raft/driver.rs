@@ -272,7 +272,8 @@ impl Driver {
         if let Some(large) = values.iter().find(|value| value.len() > limit) {
             return drop(reply.send(Err(ProposeError::TooLarge { bytes: large.len() }.into())));
         }
-        let (epoch, offset) = (proposal.epoch, proposal.base_offset());
+        let epoch = proposal.epoch;
+        let offset = proposal.base_offset();
         match self.engine.propose(epoch, offset, &values) {
             Ok(()) => self.pending_proposals.push_back(PendingProposal { proposal, reply }),
             Err(rejection) => {
@@ -422,7 +423,8 @@ impl Driver {
     /// together, it publishes their precomputed image once all of them are committed.
     fn publish(&mut self) {
         let mut image = self.cx.published.image();
-        let (previous_offset, now_ms) = (image.offset(), self.cx.env.clock.wall_ms());
+        let previous_offset = image.offset();
+        let now_ms = self.cx.env.clock.wall_ms();
         while let Some(next) = self.committed.front().map(|entry| entry.offset) {
             match self.pending_proposals.front() {
                 Some(first) if first.proposal.base_offset() <= next => {
@@ -432,7 +434,8 @@ impl Driver {
                     }
                     self.committed.drain(..(last - next + 1) as usize);
                     let Some(PendingProposal { proposal, reply }) = self.pending_proposals.pop_front() else { break };
-                    let (tasks, published) = (&*self.cx.env.tasks, &self.cx.published);
+                    let tasks = &*self.cx.env.tasks;
+                    let published = &self.cx.published;
                     self.fingerprints.on_proposal_committed(
                         &image,
                         proposal.epoch,
@@ -502,10 +505,11 @@ impl Driver {
             return;
         }
         let Some(mut log) = self.log.take() else { return };
-        let (writes, location, now_ms) =
-            (Vec::from(std::mem::take(&mut self.writes)), self.cx.location.clone(), self.cx.env.clock.wall_ms());
-        let (pending_cleanup, published) =
-            (self.pending_cleanup.take().or(self.retry_cleanup.take()), Arc::clone(&self.cx.published));
+        let writes = Vec::from(std::mem::take(&mut self.writes));
+        let location = self.cx.location.clone();
+        let now_ms = self.cx.env.clock.wall_ms();
+        let pending_cleanup = self.pending_cleanup.take().or(self.retry_cleanup.take());
+        let published = Arc::clone(&self.cx.published);
         let state_file = self.cx.state_file.clone();
         self.flush_job = Some(Box::pin(blocking_on(&*self.cx.env.tasks, Pool::Metadata, move || {
             // Deleting old segments first frees disk space for the writes.
@@ -593,7 +597,8 @@ impl Driver {
         }
         let image = self.cx.published.image();
         self.encoding = Some(Box::pin(blocking(&*self.cx.env.tasks, move || {
-            let (members, bytes) = (disk::members(&image), snapshot::encode(&image).into());
+            let members = disk::members(&image);
+            let bytes = snapshot::encode(&image).into();
             Snapshot { offset: image.offset(), epoch: image.epoch(), members, bytes }
         })));
     }

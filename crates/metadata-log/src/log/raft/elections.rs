@@ -52,7 +52,8 @@ impl Campaign {
     /// Ends the campaign because this node is the active leader, and returns the reason for its election. Returns
     /// `None` if the campaign has already ended. `is_refused` returns whether a member refuses connections.
     pub fn win(&mut self, image: &Image, is_refused: impl Fn(&QuorumMember) -> bool) -> Option<String> {
-        let (cause, origin) = (self.cause.take()?, self.origin.take());
+        let cause = self.cause.take()?;
+        let origin = self.origin.take();
         let member = |id| image.quorum().find(|member| member.member_id == id);
         let previous = |id| match member(id) {
             Some(member) => format!("The previous controller, node {},", member.node_id),

@@ -59,7 +59,8 @@ impl Fingerprints {
         tasks: &dyn Tasks,
         published: &Arc<PublishedState>,
     ) {
-        let (base, next) = (before.offset() + 1, self.next_offset(before.offset()));
+        let base = before.offset() + 1;
+        let next = self.next_offset(before.offset());
         if next >= base + entries.len() as i64 {
             return;
         }

@@ -198,7 +198,8 @@ impl Slots {
         let LogLocation { disk, dir } = &self.location;
         disk.create_dir_all(dir)?;
         dir.parent().map_or(Ok(()), |data_dir| disk.sync_dir(data_dir))?;
-        let (open_dir, tmp_path) = (disk.open_dir(dir)?, dir.join(format!("{FILE_NAME}.tmp")));
+        let open_dir = disk.open_dir(dir)?;
+        let tmp_path = dir.join(format!("{FILE_NAME}.tmp"));
         let file = disk.open(&tmp_path, OpenMode::Create)?;
         let [first, second] = [0, 1].map(|sequence| encode(state, sequence, file.identity().unwrap_or(0)));
         file.write_all_at(&[&first[..], &second[..]], 0)?;

@@ -98,7 +98,8 @@ impl SurvivingLog {
         // The epoch jumps ahead because other nodes may have seen elections that this node missed.
         let epoch = vote_epoch.max(self.image.epoch()).saturating_add(RECOVERY_EPOCH_BUMP);
         self.image.apply(offset, epoch, &records);
-        let (members, bytes) = (disk::members(&self.image), snapshot::encode(&self.image).into());
+        let members = disk::members(&self.image);
+        let bytes = snapshot::encode(&self.image).into();
         let write = WriteBatch {
             snapshot: Some(Snapshot { offset, epoch, members, bytes }),
             vote: Some(Vote { epoch, voted_for: None, commit_end: offset + 1 }),
@@ -109,7 +110,9 @@ impl SurvivingLog {
 
     async fn write(self, write: Option<WriteBatch>) -> Result<(), OpenError> {
         let OpenedLog { env, location, state_file, recovered, .. } = self.opened;
-        let (mut log, now_ms, dir) = (recovered.log, env.clock.wall_ms(), location.dir.clone());
+        let mut log = recovered.log;
+        let now_ms = env.clock.wall_ms();
+        let dir = location.dir.clone();
         let written = blocking(&*env.tasks, move || {
             if let Some(write) = write {
                 disk::store(&location, &state_file, &mut log, &[write], now_ms)?;

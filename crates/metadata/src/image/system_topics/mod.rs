@@ -142,7 +142,8 @@ impl Image {
 
     pub(super) fn restore_system_partition(&mut self, r: &SystemPartitionRecord) {
         let Some(topic) = self.system_topic(&r.topic) else { return };
-        let (partition, mut offsets) = (r.partition as usize, r.offsets.iter().copied());
+        let partition = r.partition as usize;
+        let mut offsets = r.offsets.iter().copied();
         self.assign_system_offsets(topic, partition, &mut offsets).restore(partition, r.end_offset, &r.tombstones);
     }
 
@@ -200,11 +201,13 @@ impl Image {
         for topic in self.system_topics() {
             let log = self.system_log(topic);
             for partition in 0..SYSTEM_PARTITIONS {
-                let (end_offset, mut offsets) = (log.end_offset(partition), Vec::new());
+                let end_offset = log.end_offset(partition);
+                let mut offsets = Vec::new();
                 self.for_each_system_value(topic, partition, &mut |offset, _| offsets.push(offset));
                 let tombstones: Vec<_> = log.deletions(partition).cloned().collect();
                 if end_offset != 0 || !offsets.is_empty() || !tombstones.is_empty() {
-                    let (topic, partition) = (topic.name().to_owned(), partition as u32);
+                    let topic = topic.name().to_owned();
+                    let partition = partition as u32;
                     let record = SystemPartitionRecord { topic, partition, end_offset, offsets, tombstones };
                     visit(&Record::SystemPartition(record));
                 }

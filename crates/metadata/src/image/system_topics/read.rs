@@ -70,7 +70,8 @@ impl SystemPartition {
         let mut batch = BatchBuilder::new().base_offset(Offset(base_offset)).leader_epoch(Self::LEADER_EPOCH);
         for (offset, source) in records {
             let Ok(delta) = i32::try_from(offset.abs_diff(base_offset)) else { break };
-            let (key, value) = (source.key(&self.image, self.topic), source.value(&self.image));
+            let key = source.key(&self.image, self.topic);
+            let value = source.value(&self.image);
             let bytes = MAX_RECORD_OVERHEAD + key.len() + value.as_ref().map_or(0, Vec::len);
             if batch.uncompressed_size() + bytes > max_bytes && !(at_least_one && batch.is_empty()) {
                 break;

@@ -194,7 +194,8 @@ impl Image {
     pub(in crate::image) fn end_transaction(&mut self, r: &EndTransaction) {
         let mut closed = None::<Arc<OpenTransaction>>;
         self.transactions.change(&r.transactional_id, &mut |state| {
-            let (producer, open) = (state.producer, state.open.take());
+            let producer = state.producer;
+            let open = state.open.take();
             state.ended.push(Arc::new(EndedTransaction {
                 producer,
                 marker_epoch: producer.epoch.saturating_add(r.bumps_epoch.into()),

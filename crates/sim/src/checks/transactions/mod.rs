@@ -64,7 +64,8 @@ impl Fetched {
     /// Returns the records that a consumer passes to the application, by offset. It skips a producer's batches from the
     /// first offset of an aborted transaction to the producer's next abort marker.
     pub fn visible(&self) -> BTreeMap<i64, Posting> {
-        let (mut aborted, mut visible) = (self.aborted.clone(), BTreeMap::new());
+        let mut aborted = self.aborted.clone();
+        let mut visible = BTreeMap::new();
         for batch in &self.batches {
             let has_begun = |(id, first): &(i64, i64)| *id == batch.producer.id && *first <= batch.offset;
             match batch.content {
@@ -231,7 +232,8 @@ impl TransactionChecker {
     /// Checks that a fetch returned exactly the records of committed transfers in the range of offsets that it covers.
     pub fn record_fetch(&mut self, fetched: &Fetched) -> Result<(), String> {
         let Fetched { partition, fetch_offset, last_stable_offset, high_watermark, .. } = *fetched;
-        let (next, visible) = (fetched.next_offset(), fetched.visible());
+        let next = fetched.next_offset();
+        let visible = fetched.visible();
         if last_stable_offset > high_watermark || next > last_stable_offset.max(fetch_offset) {
             return Err(format!(
                 "T2: a fetch of partition {partition} must end at or below the last stable offset \

@@ -21,7 +21,8 @@ const FETCH_LIMITS: [i32; 4] = [1, 300, 1_000, 8_192];
 
 /// Reads a partition until the run ends. Some reads go to a random broker, and some start at an earlier offset.
 pub(super) async fn consume(run: &RunContext, partition: i32) {
-    let (mut leader, mut position) = (Client::new(run), 0);
+    let mut leader = Client::new(run);
+    let mut position = 0;
     while !run.is_over() {
         let max_bytes = FETCH_LIMITS[run.below(FETCH_LIMITS.len() as u64) as usize];
         let offset = if run.below(4) == 0 { run.below(position as u64 + 1) as i64 } else { position };
@@ -56,8 +57,10 @@ pub(super) async fn read_replicas(run: &RunContext) -> Result<(), String> {
 }
 
 async fn read_all(client: &mut Client, partition: i32) -> Result<Vec<Posting>, String> {
-    let (end, broker) = (client.run.history.lock().transactions.end(partition), client.run.broker.clone());
-    let (mut postings, mut offset) = (Vec::new(), 0);
+    let end = client.run.history.lock().transactions.end(partition);
+    let broker = client.run.broker.clone();
+    let mut postings = Vec::new();
+    let mut offset = 0;
     loop {
         let fetched = fetch(client, (partition, offset), 8_192).await?;
         let Fetched { last_stable_offset: stable, high_watermark, .. } = fetched;
@@ -114,7 +117,8 @@ async fn fetch(client: &mut Client, (partition, offset): (i32, i64), max_bytes: 
         aborted: aborted.iter().map(|aborted| (aborted.producer_id, aborted.first_offset)).collect(),
         batches,
     };
-    let (next, stable) = (fetched.next_offset(), fetched.last_stable_offset);
+    let next = fetched.next_offset();
+    let stable = fetched.last_stable_offset;
     client
         .run
         .trace

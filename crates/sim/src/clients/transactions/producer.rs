@@ -154,7 +154,8 @@ impl TransferProducer {
 
     /// Makes one transfer with a random ending. Returns `None` if the producer must be initialized again.
     async fn transfer(&mut self) -> Option<()> {
-        let ((number, accounts), ending) = (self.begin(), self.run.below(16));
+        let (number, accounts) = self.begin();
+        let ending = self.run.below(16);
         if ending == 0 {
             return self.continue_as_zombie(number, accounts).await;
         }
@@ -207,7 +208,8 @@ impl TransferProducer {
     fn begin(&self) -> (usize, [usize; 2]) {
         let from = self.run.below(ACCOUNTS as u64) as usize;
         let accounts = [from, (from + 1 + self.run.below(ACCOUNTS as u64 - 1) as usize) % ACCOUNTS];
-        let (id, amount) = (self.sender.id, 1 + self.run.below(100) as i64);
+        let id = self.sender.id;
+        let amount = 1 + self.run.below(100) as i64;
         let number = self.run.history.lock().transactions.begin(id, accounts, amount);
         self.run.trace.note(format_args!("{id} begins transfer {number} of {amount} between accounts {accounts:?}"));
         (number, accounts)
@@ -253,9 +255,10 @@ impl TransferProducer {
     }
 
     fn produce_call(&self, number: usize, account: usize) -> (Call, Posting) {
-        let (posting, partition) =
-            (self.run.history.lock().transactions.posting(number, account), partition_of(account));
-        let (key, value) = (format!("{}:{account}", self.sender.id), format!("{number}:{account}:{}", posting.balance));
+        let posting = self.run.history.lock().transactions.posting(number, account);
+        let partition = partition_of(account);
+        let key = format!("{}:{account}", self.sender.id);
+        let value = format!("{number}:{account}:{}", posting.balance);
         let sequence = self.sequences[partition as usize];
         let mut builder = BatchBuilder::new().producer(self.producer.id, self.producer.epoch, sequence).transactional();
         builder.push(wall_ms(), Some(key.as_bytes()), Some(value.as_bytes()), &[]);

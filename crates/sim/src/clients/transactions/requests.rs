@@ -103,7 +103,8 @@ impl Sender {
             }
             None => "no response".to_owned(),
         };
-        let (Producer { id, epoch }, version) = (call.producer, 1 + u8::from(self.is_v2));
+        let Producer { id, epoch } = call.producer;
+        let version = 1 + u8::from(self.is_v2);
         client.run.trace.note(format_args!(
             "{} (version {version}, producer {id}:{epoch}) sent {:?} of transfer {:?} to {}: {result}",
             self.id, call.step, call.number, client.run.broker
@@ -113,9 +114,12 @@ impl Sender {
 }
 
 async fn exchange(client: &mut Client, name: &'static str, is_v2: bool, call: &Call) -> Option<Reply> {
-    let (name, topic) = (StrBytes::from_static_str(name), client.run.topic_name());
-    let (transactional_id, group_id) = (TransactionalId(name.clone()), GroupId(name));
-    let (Producer { id, epoch }, newer) = (call.producer, i16::from(is_v2));
+    let name = StrBytes::from_static_str(name);
+    let topic = client.run.topic_name();
+    let transactional_id = TransactionalId(name.clone());
+    let group_id = GroupId(name);
+    let Producer { id, epoch } = call.producer;
+    let newer = i16::from(is_v2);
     match call.step {
         Step::Init { timeout_ms } => {
             let request = InitProducerIdRequest::default()

@@ -38,8 +38,10 @@ pub fn extract(arch: Arch, state: &Path, root: &Path) -> Result<(), Failed> {
 
 /// Downloads the packages and returns their paths.
 fn download(arch: Arch, state: &Path) -> Result<Vec<PathBuf>, Failed> {
-    let (config, archives) = (state.join("apt.conf"), state.join("archives"));
-    let (dir, arch) = (state.display(), arch.debian_name());
+    let config = state.join("apt.conf");
+    let archives = state.join("archives");
+    let dir = state.display();
+    let arch = arch.debian_name();
     // The machine's update hooks are cleared, because they would change the machine's own caches.
     let settings = format!(
         r#"#clear APT::Update;

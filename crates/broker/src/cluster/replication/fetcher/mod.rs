@@ -98,7 +98,8 @@ impl ReplicaFetchers {
                 changes.entry(old.leader).or_default().insert(delta.key, None);
             }
             if let Some(new) = delta.new.filter(is_followed) {
-                let (in_sync, is_complete) = (new.isr().contains(&node_id), new.is_in_isr_or_elr(node_id));
+                let in_sync = new.isr().contains(&node_id);
+                let is_complete = new.is_in_isr_or_elr(node_id);
                 let assignment = FollowerAssignment { epoch: new.leader_epoch, in_sync, is_complete };
                 changes.entry(new.leader).or_default().insert(delta.key, Some(assignment));
             }
@@ -144,8 +145,10 @@ struct Fetcher {
 
 impl Fetcher {
     async fn run(mut self) {
-        let (mut session, mut connection) = (ReplicaFetchSession::default(), None);
-        let (mut is_disconnected, mut fetch_timeout) = (false, INITIAL_FETCH_TIMEOUT);
+        let mut session = ReplicaFetchSession::default();
+        let mut connection = None;
+        let mut is_disconnected = false;
+        let mut fetch_timeout = INITIAL_FETCH_TIMEOUT;
         let mut failing_since = None;
         while self.followed.has_changed().is_ok() {
             let followed = self.followed.borrow_and_update().clone();
@@ -236,7 +239,8 @@ impl Fetcher {
     /// Appends the fetched records and waits until they are flushed as `flush.mode` requires, because the next fetch
     /// offset acknowledges them to the leader.
     async fn process_response(&self, mut session: ReplicaFetchSession, response: FetchResponse) -> ReplicaFetchSession {
-        let (context, topic_count) = (self.context.clone(), response.responses.len());
+        let context = self.context.clone();
+        let topic_count = response.responses.len();
         let apply = move || {
             session.handle_response(response, &context);
             session

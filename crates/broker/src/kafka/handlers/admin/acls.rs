@@ -34,7 +34,8 @@ fn require_authorizer(cx: &Context<'_>) -> Result<(), AclApiError> {
 /// ACLs on the cluster. Otherwise the cluster would lose its controller, and the change could not be undone.
 fn check_change(cx: &Context<'_>, change: &dyn Fn(&mut Acls)) -> Result<(), AclApiError> {
     require_authorizer(cx)?;
-    let (config, image) = (cx.broker.settings.config(), cx.broker.controller.image());
+    let config = cx.broker.settings.config();
+    let image = cx.broker.controller.image();
     if image.quorum().nth(1).is_none() {
         return Ok(());
     }

@@ -26,7 +26,8 @@ define_api! {
 }
 
 fn handle(cx: &Context<'_>, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
-    let (image, dir) = (cx.broker.controller.image(), &cx.broker.dir);
+    let image = cx.broker.controller.image();
+    let dir = &cx.broker.dir;
     let log_dir = dir.path().display().to_string();
     let mut results = BTreeMap::<TopicName, BTreeMap<PartitionId, i16>>::new();
     for requested_dir in request.dirs {
@@ -36,7 +37,8 @@ fn handle(cx: &Context<'_>, request: AlterReplicaLogDirsRequest) -> AlterReplica
             true => Ok(()),
         };
         for topic in requested_dir.topics {
-            let (metadata, name_len) = (image.topic(&topic.name), topic.name.len());
+            let metadata = image.topic(&topic.name);
+            let name_len = topic.name.len();
             let topic_results = results.entry(topic.name).or_default();
             for index in topic.partitions.into_iter().map(PartitionId) {
                 let moved = check(metadata, dir_status, name_len, index);

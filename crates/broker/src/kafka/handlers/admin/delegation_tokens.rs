@@ -75,14 +75,16 @@ async fn create_token(
     owner: &Principal,
     request: &CreateDelegationTokenRequest,
 ) -> Result<(DelegationTokenRecord, TokenHmac), ErrorCode> {
-    let (config, env) = (check_token_access(cx)?, &cx.broker.env);
+    let config = check_token_access(cx)?;
+    let env = &cx.broker.env;
     let mut kinds = request.renewers.iter().map(|renewer| &*renewer.principal_type).chain([owner.kind.as_str()]);
     if kinds.any(|kind| kind != Principal::USER) {
         return Err(ErrorCode::InvalidPrincipalType);
     }
     let token_id = encode_id(env.random.uuid());
     let hmac = TokenHmac::new(config.secret_key.reveal(), &token_id);
-    let (password, salts) = (hmac.password(), Hash::ALL.map(|hash| (hash, env.random.bytes(SALT_BYTES))));
+    let password = hmac.password();
+    let salts = Hash::ALL.map(|hash| (hash, env.random.bytes(SALT_BYTES)));
     // SCRAM credentials are derived for one token at a time, because any user can request a token and the blocking
     // thread pool is small.
     let lock = cx.broker.token_derivation_lock.clone().lock_owned().await;
@@ -152,7 +154,8 @@ async fn change(
     period_ms: impl FnOnce(DelegationTokenConfig) -> Option<i64>,
 ) -> (ErrorCode, i64) {
     let changed = async {
-        let (period_ms, principal) = (period_ms(check_token_access(cx)?), cx.origin.principal.to_string());
+        let period_ms = period_ms(check_token_access(cx)?);
+        let principal = cx.origin.principal.to_string();
         let change = ChangeDelegationToken { hmac_digest: TokenHmac(hmac.to_vec()).digest(), principal, period_ms };
         cx.broker
             .controller

@@ -39,7 +39,8 @@ define_api! {
 }
 
 fn handle(cx: &Context<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let (mut seen, mut implicit_resources) = (HashSet::new(), 0);
+    let mut seen = HashSet::new();
+    let mut implicit_resources = 0;
     // Duplicate resources are described only once, so that a small request cannot produce a huge response.
     let resources = request.resources.iter().filter(|r| seen.insert((r.resource_type, &r.resource_name)));
     let results = resources.map(|resource| {

@@ -41,8 +41,11 @@ async fn handle(cx: &Context<'_>, request: DescribeLogDirsRequest) -> DescribeLo
     // Scans run one at a time because the blocking thread pool is small and the broker needs it for other work. A
     // request that is cancelled while it waits for the lock never starts a scan.
     let lock = cx.broker.log_dir_scan_lock.clone().lock_owned().await;
-    let (dir, partitions, image) = (cx.broker.dir.clone(), cx.broker.partitions.clone(), cx.broker.controller.image());
-    let (node_id, log_limiter) = (cx.broker.settings.node_id(), cx.broker.env.log_limiter.clone());
+    let dir = cx.broker.dir.clone();
+    let partitions = cx.broker.partitions.clone();
+    let image = cx.broker.controller.image();
+    let node_id = cx.broker.settings.node_id();
+    let log_limiter = cx.broker.env.log_limiter.clone();
     let work = move || {
         let result = describe(node_id, &dir, &partitions, &image, &filter, &log_limiter);
         drop(lock);

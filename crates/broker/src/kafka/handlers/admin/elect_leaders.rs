@@ -52,7 +52,8 @@ async fn handle(cx: &Context<'_>, request: ElectLeadersRequest) -> ElectLeadersR
     let is_for_all_partitions = request.topic_partitions.is_none();
     let mut partitions = BTreeSet::new();
     for requested in request.topic_partitions.iter().flatten() {
-        let (topic, mut rejected) = (topics::find_by_name(&image, &requested.topic).ok(), Vec::new());
+        let topic = topics::find_by_name(&image, &requested.topic).ok();
+        let mut rejected = Vec::new();
         for index in requested.partitions.iter().copied().map(PartitionId) {
             match topic.as_ref().filter(|topic| topic.has_partition(index)) {
                 Some(ResolvedTopic::Topic(topic)) => drop(partitions.insert((topic.id, index))),

@@ -63,7 +63,8 @@ async fn alter(cx: &Context<'_>, request: AlterPartitionReassignmentsRequest) ->
             let response = ReassignablePartitionResponse::default().with_partition_index(requested.partition_index);
             match result {
                 Ok(()) => {
-                    let (topic, partition) = (topic.name.as_str(), requested.partition_index);
+                    let topic = topic.name.as_str();
+                    let partition = requested.partition_index;
                     match &requested.replicas {
                         Some(replicas) => {
                             info!(topic, partition, ?replicas, "accepted partition reassignment to the given replicas")

@@ -185,7 +185,8 @@ fn is_inter_broker_credential(cx: &Context<'_>, user: &str, mechanism: i32) -> b
 /// Derives the stored key and server key from an upsertion, unless it contains them. The salted password is not stored,
 /// because it is sufficient to authenticate. The keys are empty if the mechanism or the password length is invalid.
 fn derive_credential(upsertion: &ScramCredentialUpsertion) -> NewCredential {
-    let (salt, iterations) = (upsertion.salt.to_vec(), upsertion.iterations);
+    let salt = upsertion.salt.to_vec();
+    let iterations = upsertion.iterations;
     if upsertion.salted_password.is_empty() {
         // The controller checks the lengths of the keys.
         let (stored_key, server_key) = upsertion.scram_keys.split_at(upsertion.scram_keys.len() / 2);

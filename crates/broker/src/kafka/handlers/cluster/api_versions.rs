@@ -63,7 +63,8 @@ fn with_features(response: ApiVersionsResponse, cx: &Context<'_>) -> ApiVersions
     let kafka = FEATURES.iter().map(|feature| {
         (feature.name, feature.supported.clone(), image.finalized_level(feature.name).try_into().unwrap_or(i16::MAX))
     });
-    let (mut supported, mut finalized) = (Vec::new(), Vec::new());
+    let mut supported = Vec::new();
+    let mut finalized = Vec::new();
     for (name, range, level) in kafka.chain([own]) {
         let name = StrBytes::from_static_str(name);
         // Features with a minimum version of 0 are omitted for older clients, which treat that value as an error.

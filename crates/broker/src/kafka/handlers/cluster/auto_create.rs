@@ -59,7 +59,8 @@ impl AutoCreator {
         match results.into_iter().next() {
             Some(CreateTopicResult { result: Ok(_), .. }) => {
                 if changes.is_none() {
-                    let (principal, host) = (cx.origin.principal.to_string(), cx.origin.peer.ip());
+                    let principal = cx.origin.principal.to_string();
+                    let host = cx.origin.peer.ip();
                     log_limited!(cx.broker.env.log_limiter, info, name, topic = name, principal, %host, "auto-created a topic");
                 }
                 Ok(())

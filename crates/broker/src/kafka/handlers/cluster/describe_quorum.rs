@@ -72,7 +72,8 @@ async fn redundancy(cx: &Context<'_>) -> Option<Redundancy> {
 /// Describes the metadata log partition. Replica progress comes from the quorum leader.
 async fn describe_metadata_log(cx: &Context<'_>) -> PartitionData {
     let controller = &cx.broker.controller;
-    let (members, image) = (controller.members().await, controller.image());
+    let members = controller.members().await;
+    let image = controller.image();
     let leader_id = controller.controller().unwrap_or(BrokerId::NONE);
     let partition = PartitionData::default()
         .with_partition_index(0)
@@ -127,7 +128,8 @@ async fn describe_metadata_log(cx: &Context<'_>) -> PartitionData {
         };
         of_role.map(state).collect::<Vec<_>>()
     };
-    let (mut voters, observers) = (with_role(QuorumMember::VOTER), with_role(QuorumMember::OBSERVER));
+    let mut voters = with_role(QuorumMember::VOTER);
+    let observers = with_role(QuorumMember::OBSERVER);
     if voters.is_empty() {
         // A standalone node is its own only voter and is always caught up.
         voters.push(replica(cx.broker.settings.node_id(), cx.broker.identity.directory_id, None));

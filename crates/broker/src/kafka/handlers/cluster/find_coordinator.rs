@@ -58,7 +58,8 @@ fn handle(cx: &Context<'_>, request: FindCoordinatorRequest) -> FindCoordinatorR
         };
     }
     let coordinators = request.coordinator_keys.into_iter().map(|key| {
-        let (found, coordinator) = (find(&key), Coordinator::default().with_key(key));
+        let found = find(&key);
+        let coordinator = Coordinator::default().with_key(key);
         match found {
             Ok(node) => coordinator
                 .with_node_id(node.id)

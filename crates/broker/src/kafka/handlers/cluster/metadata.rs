@@ -103,7 +103,8 @@ async fn describe_requested_topics(
         Some(name) if !(name.is_empty() && cx.version() >= 12 && !topic.topic_id.is_nil()) => (Some(name), Uuid::nil()),
         _ => (None, topic.topic_id),
     });
-    let (mut seen, mut responses) = (HashSet::new(), Vec::new());
+    let mut seen = HashSet::new();
+    let mut responses = Vec::new();
     let mut creator = (may_create && cx.broker.settings.config().auto_create_topics_enable).then(AutoCreator::default);
     // As in Kafka, a topic that is requested more than once is described only once.
     for (name, id) in named.filter(|topic| seen.insert(*topic)) {
@@ -179,7 +180,8 @@ fn guard(mut request: MetadataRequest, access: &Arc<Access>) -> Guarded<Metadata
     if access.is_super_user() {
         return Ok(Allowed::whole(request));
     }
-    let (denied, access) = (take_denied_topics(access, &mut request), access.clone());
+    let denied = take_denied_topics(access, &mut request);
+    let access = access.clone();
     Ok(Allowed::with(request, move |response| {
         filter_metadata(&access, response);
         response.topics.extend(denied);

@@ -28,7 +28,8 @@ struct LeaderHints {
 
 impl LeaderHints {
     fn new(cx: &Context<'_>) -> Self {
-        let (image, node_id) = (cx.broker.controller.image(), cx.broker.settings.node_id());
+        let image = cx.broker.controller.image();
+        let node_id = cx.broker.settings.node_id();
         LeaderHints { image, node_id, leader_ids: BTreeSet::new() }
     }
 

@@ -122,8 +122,9 @@ fn is_from_node(broker: &Services, origin: &Origin, request: &FetchRequest) -> b
     if follower(request).is_none() && !has_debug_replica_id(request) {
         return false;
     }
-    let (config, image, epoch) =
-        (broker.settings.config(), broker.controller.image(), request.replica_state.replica_epoch);
+    let config = broker.settings.config();
+    let image = broker.controller.image();
+    let epoch = request.replica_state.replica_epoch;
     let is_repair = || image.brokers().any(|other| other.id != config.node_id && other.epoch == epoch);
     (follower(request).is_some() || is_repair()) && is_node(&config, &image, &config.inter_broker.brokers, origin)
 }
@@ -230,7 +231,8 @@ async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (FetchResponse, 
             as usize)
             .min(cx.max_fetch_bytes());
     let max_response_bytes = max_bytes.min(cx.broker.responses.fetch_budget());
-    let (follower, config) = (follower(&request), cx.broker.settings.config());
+    let follower = follower(&request);
+    let config = cx.broker.settings.config();
     if request.rack_id.len() > MAX_RACK_BYTES {
         cx.broker.metrics.limit_hits.record(Limit::RackId);
     }
@@ -326,7 +328,8 @@ fn begin(cx: &Context<'_>, request: FetchRequest, params: &FetchParams) -> Resul
 
 /// Counts the partitions of a response, and those with an error, in the metrics of their topics.
 fn count_partitions(cx: &Context<'_>, response: &FetchResponse) {
-    let (image, metrics) = (cx.broker.controller.image(), cx.broker.partitions.metrics());
+    let image = cx.broker.controller.image();
+    let metrics = cx.broker.partitions.metrics();
     for topic in &response.responses {
         let error_codes = topic.partitions.iter().map(|partition| partition.error_code);
         metrics.for_response(&image, &topic.topic, topic.topic_id).fetches.record(error_codes);
@@ -360,7 +363,8 @@ async fn read_min_bytes<'a>(
         }
         let deadline = result.throttled_until.map_or(deadline, |until| deadline.min(until));
         let wait_until = linger.map_or(deadline, |linger| deadline.min(linger.until));
-        let (missing, derived) = ((min_bytes - result.records.bytes) as u64, result.derived.clone());
+        let missing = (min_bytes - result.records.bytes) as u64;
+        let derived = result.derived.clone();
         // If the records read so far total less than `min_bytes`, they are dropped and reread after the wait, so that a
         // waiting fetch does not hold response memory that other fetches need.
         let has_records = result.records.bytes > 0;
@@ -521,7 +525,8 @@ impl<'a> FetchContext<'a> {
         let Services { settings, advertised, .. } = self.cx.broker;
         let rack = self.params.rack.as_deref().filter(|_| settings.config().reads_from_nearest_replica)?;
         let Readable::Data(partition) = partition else { return None };
-        let (node_id, PartitionKey { topic_id, index }) = (settings.node_id(), partition.key);
+        let node_id = settings.node_id();
+        let PartitionKey { topic_id, index } = partition.key;
         let replicas = self.image.topic_by_id(topic_id)?.partition(index)?.replicas();
         let rack_of = |id| advertised.rack(&self.image, self.cx.origin, id);
         // Checking the racks first avoids taking the partition lock for most fetches.
@@ -583,7 +588,8 @@ fn read_one(
     remaining: usize,
     is_first: bool,
 ) -> Result<PartitionRead, ErrorCode> {
-    let (request, fetch_offset) = (&target.request, target.fetch_offset());
+    let request = &target.request;
+    let fetch_offset = target.fetch_offset();
     // As in Kafka, any negative leader epoch skips the epoch check.
     partition.check_epoch(LeaderEpoch(request.current_leader_epoch).max(NO_EPOCH))?;
     let offsets = partition.offsets();
@@ -652,8 +658,10 @@ fn read_one(
 /// Returns the replication state that a follower reports by fetching a partition.
 fn follower_fetch((replica, broker_epoch): (BrokerId, i64), target: &Target) -> ReplicaFetch {
     let request = &target.request;
-    let (offset, last_fetched_epoch) = (target.fetch_offset(), LeaderEpoch(request.last_fetched_epoch));
-    let (leader_epoch, log_start) = (LeaderEpoch(request.current_leader_epoch), Offset(request.log_start_offset));
+    let offset = target.fetch_offset();
+    let last_fetched_epoch = LeaderEpoch(request.last_fetched_epoch);
+    let leader_epoch = LeaderEpoch(request.current_leader_epoch);
+    let log_start = Offset(request.log_start_offset);
     let position = FetchPosition { leader_epoch, offset, last_fetched_epoch, log_start };
     ReplicaFetch { replica, broker_epoch, position }
 }

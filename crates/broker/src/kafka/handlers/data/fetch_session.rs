@@ -228,7 +228,8 @@ impl FetchSessions {
         by_topic_id: bool,
         now_ms: u64,
     ) -> Result<FetchKind, ErrorCode> {
-        let (id, epoch) = (request.session_id, request.session_epoch);
+        let id = request.session_id;
+        let epoch = request.session_epoch;
         let mut kind = match epoch {
             INITIAL_EPOCH | FINAL_EPOCH => {
                 if id != 0 && self.find(owner, id).is_some() {
@@ -255,7 +256,8 @@ impl FetchSessions {
         by_topic_id: bool,
         now_ms: u64,
     ) -> Result<OpenSession, ErrorCode> {
-        let (id, epoch) = (request.session_id, request.session_epoch);
+        let id = request.session_id;
+        let epoch = request.session_epoch;
         let shared = self.find(owner, id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
         let mut session = shared.lock();
         if session.epoch != epoch {

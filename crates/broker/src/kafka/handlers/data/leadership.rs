@@ -126,7 +126,8 @@ pub(super) async fn confirmed_offsets(
     if !is_only_replica && listed.offsets.log_start > deleted_to {
         // This replica deleted records first, because its disk was full or it was the only one. A successor would
         // still have them.
-        let (offset, leader_epoch) = (listed.offsets.log_start, Some(listed.offsets.leader_epoch));
+        let offset = listed.offsets.log_start;
+        let leader_epoch = Some(listed.offsets.leader_epoch);
         let commit =
             broker.controller.change_log_start(ChangeLogStart { topic_id, partition: index, offset, leader_epoch });
         if !matches!(timeout(CONFIRMATION_TIMEOUT, commit).await, Ok(Ok(Ok(_)))) {

@@ -67,7 +67,8 @@ async fn handle(cx: &Context<'_>, request: ListOffsetsRequest) -> ListOffsetsRes
         READ_COMMITTED => Bound::LastStable,
         _ => Bound::HighWatermark,
     };
-    let (mut topics, mut leadership) = (Vec::with_capacity(request.topics.len()), None);
+    let mut topics = Vec::with_capacity(request.topics.len());
+    let mut leadership = None;
     for topic in &request.topics {
         let topic_counts = &counts[topic.name.as_str()];
         let mut partitions = Vec::with_capacity(topic.partitions.len());

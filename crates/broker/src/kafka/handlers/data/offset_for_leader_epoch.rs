@@ -23,7 +23,8 @@ define_api! {
 
 async fn handle(cx: &Context<'_>, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
     let image = cx.broker.controller.image();
-    let (mut topics, mut leadership) = (Vec::with_capacity(request.topics.len()), None);
+    let mut topics = Vec::with_capacity(request.topics.len());
+    let mut leadership = None;
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for requested in &topic.partitions {

@@ -104,7 +104,8 @@ async fn handle(cx: &Context<'_>, request: ProduceRequest) -> ProduceReply {
         -1 => Ok(Acks::All),
         _ => Err(ErrorCode::InvalidRequiredAcks),
     };
-    let (is_acks_zero, bytes) = (request.acks == 0, record_bytes(&request));
+    let is_acks_zero = request.acks == 0;
+    let bytes = record_bytes(&request);
     let deadline = Instant::now() + Duration::from_millis(request.timeout_ms.max(0) as u64);
     let is_resuming = || cx.broker.pauses.is_resuming(&cx.broker.env);
     let was_resuming = request.acks == 1 && is_resuming();
@@ -141,7 +142,8 @@ async fn handle(cx: &Context<'_>, request: ProduceRequest) -> ProduceReply {
     cx.charge(QuotaType::Produce, bytes);
     let mut response = ProduceResponse::default().with_responses(responses);
     current_leader::add_to_produce(cx, &mut response);
-    let (image, metrics) = (cx.broker.controller.image(), cx.broker.partitions.metrics().clone());
+    let image = cx.broker.controller.image();
+    let metrics = cx.broker.partitions.metrics().clone();
     ProduceReply { response, is_acks_zero, image, metrics }
 }
 
@@ -216,15 +218,18 @@ async fn append_all(
         // The future is boxed so that it does not enlarge the future of every other request.
         params.transaction = cx.in_order(Box::pin(transaction::prepare(cx, &image, &request))).await;
     }
-    let (topics, clock) = (request.topic_data, &*cx.broker.env.clock);
+    let topics = request.topic_data;
+    let clock = &*cx.broker.env.clock;
     let mut appended: Vec<PendingTopic> = Vec::with_capacity(topics.len());
-    let (mut time_slice, mut max_bytes) = (TimeSlice::start(clock), MAX_WORKER_BATCH_BYTES);
+    let mut time_slice = TimeSlice::start(clock);
+    let mut max_bytes = MAX_WORKER_BATCH_BYTES;
     for topic in topics {
         let found = find_topic(cx, &image, &topic);
         let mut partitions = Vec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
             cx.yield_if_expired(&mut time_slice, clock).await;
-            let (index, records) = (PartitionId(data.index), data.records.unwrap_or_default());
+            let index = PartitionId(data.index);
+            let records = data.records.unwrap_or_default();
             let restored = &data.restored_batches;
             let key = || BuildHasherDefault::<DefaultHasher>::new().hash_one((&topic.name, topic.topic_id, index));
             let mut pending = match cx.origin.sequence_gaps.take(key, &records) {

@@ -53,7 +53,8 @@ async fn handle(cx: &Context<'_>, request: ConsumerGroupHeartbeatRequest) -> Con
     let needs_member_id = cx.version() >= FIRST_WITH_MEMBER_ID;
     let access = cx.access.cloned();
     let may_describe = Box::new(move |name: &str| access.as_ref().is_none_or(|access| access.can_describe_topic(name)));
-    let (groups, owner) = (&cx.broker.groups, cx.owner());
+    let groups = &cx.broker.groups;
+    let owner = cx.owner();
     to_response(
         groups
             .consumer_heartbeat(

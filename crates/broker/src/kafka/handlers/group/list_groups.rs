@@ -19,7 +19,8 @@ define_api! {
 
 fn handle(cx: &Context<'_>, request: ListGroupsRequest) -> ListGroupsResponse {
     let to_set = |filter: &[StrBytes]| HashSet::from_iter(filter.iter().map(|entry| entry.to_ascii_lowercase()));
-    let (types, states) = (to_set(&request.types_filter), to_set(&request.states_filter));
+    let types = to_set(&request.types_filter);
+    let states = to_set(&request.states_filter);
     let matches_filter =
         |filter: &HashSet<String>, value: &str| filter.is_empty() || filter.contains(&value.to_ascii_lowercase());
     let mut groups = Vec::new();

@@ -73,7 +73,8 @@ async fn stage(cx: &Context<'_>, request: &TxnOffsetCommitRequest, commit: Commi
     };
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
     let version = if cx.version() >= FIRST_WITH_IMPLICIT_ADD { TransactionVersion::V2 } else { TransactionVersion::V1 };
-    let (groups, owner) = (&cx.broker.groups, cx.owner());
+    let groups = &cx.broker.groups;
+    let owner = cx.owner();
     let staged = groups.stage_offsets(&owner, committer, &request.transactional_id, producer, version, commit).await?;
     staged.map(|_| ()).map_err(|error| match error.code_for(false, cx.version() >= FIRST_WITH_ABORTABLE) {
         // Not all clients retry `CONCURRENT_TRANSACTIONS` for this API.

@@ -59,7 +59,8 @@ async fn add(
     transaction: &AddPartitionsToTxnTransaction,
     is_image_current: bool,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
-    let (image, topics) = (cx.broker.controller.image(), &transaction.topics);
+    let image = cx.broker.controller.image();
+    let topics = &transaction.topics;
     let producer = Producer { id: transaction.producer_id, epoch: transaction.producer_epoch };
     let Ok(mut keys) = resolve_all(&image, topics) else {
         return results(topics, &|name, index| {

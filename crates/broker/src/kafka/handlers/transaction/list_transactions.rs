@@ -49,7 +49,8 @@ fn list(cx: &Context<'_>, request: &ListTransactionsRequest) -> Option<Vec<Trans
     let mut matcher = pattern.as_ref().map(Matcher::new);
     let states: BTreeSet<&str> = request.state_filters.iter().map(StrBytes::as_str).collect();
     let producer_ids: BTreeSet<i64> = request.producer_id_filters.iter().copied().collect();
-    let (image, now_ms) = (cx.broker.controller.image(), cx.broker.env.clock.wall_ms());
+    let image = cx.broker.controller.image();
+    let now_ms = cx.broker.env.clock.wall_ms();
     let mut listed = Vec::new();
     for state in image.transactional_ids() {
         // As in Kafka, an ID that has had no transaction passes the duration filter.

@@ -49,8 +49,8 @@ pub(super) fn respond(
         FetchKind::Repeated(..) | FetchKind::New(_) if !may_store => {}
         FetchKind::Repeated(targets, mode) => sessions.keep_repeated(cx.origin, targets, mode),
         FetchKind::New(targets) => {
-            let (is_privileged, now_ms) =
-                (params.is_node && params.follower.is_some(), cx.broker.env.clock.monotonic_ms());
+            let is_privileged = params.is_node && params.follower.is_some();
+            let now_ms = cx.broker.env.clock.monotonic_ms();
             response.session_id =
                 sessions.create(session_owner(cx), cx.owner(), targets, params.by_topic_id, is_privileged, now_ms);
         }

@@ -96,7 +96,8 @@ impl Targets {
     /// Makes the partitions and their order those of a full fetch. A partition that is requested as before keeps its
     /// state. As in Kafka, a duplicate keeps its first position and uses the parameters of its last occurrence.
     pub(super) fn replace(&mut self, request: &FetchRequest) {
-        let (first_order, mut expected_id) = (self.next_order, 0);
+        let first_order = self.next_order;
+        let mut expected_id = 0;
         for topic in &request.topics {
             let (mut key, name) = key_and_name(topic);
             for partition in &topic.partitions {

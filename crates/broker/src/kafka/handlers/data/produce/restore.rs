@@ -110,7 +110,10 @@ fn count_within_roll_limit(batches: &[(BatchHeader, Bytes)], config: &TopicConfi
     let max_age_ms = config.segment_ms.saturating_sub(config.segment_jitter_ms.max(0)).max(0);
     // The time index reserves its last entry.
     let max_batches = (config.segment_index_bytes / INDEX_ENTRY_BYTES).saturating_sub(1);
-    let (mut runs, mut count, mut bytes, mut oldest_ms) = (1, 0, 0, i64::MAX);
+    let mut runs = 1;
+    let mut count = 0;
+    let mut bytes = 0;
+    let mut oldest_ms = i64::MAX;
     for (index, (header, body)) in batches.iter().enumerate() {
         let size = HEADER_LEN + body.len();
         let fits = count < max_batches

@@ -105,7 +105,8 @@ fn unverified_partitions(
     request: &ProduceRequest,
     transactional_id: &str,
 ) -> Option<(Producer, Vec<PartitionKey>)> {
-    let (mut first, mut keys) = (None, Vec::new());
+    let mut first = None;
+    let mut keys = Vec::new();
     for requested in &request.topic_data {
         let Ok(ResolvedTopic::Topic(topic)) = find_topic(cx, image, requested) else { continue };
         for data in requested.partition_data.iter().filter(|_| topic.id != AUDIT_TOPIC_ID) {
