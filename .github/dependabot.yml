@@ -1,5 +1,5 @@
 # Only the actions are updated automatically. The Kafka clients are pinned to the versions in the compatibility results,
-# and the crates are updated before each release (docs/releasing.md) or when the nightly advisory check fails.
+# and the crates are updated before each release (docs/internals/releasing.md) or when the nightly advisory check fails.
 version: 2
 updates:
   - package-ecosystem: github-actions

@@ -1,4 +1,4 @@
-# Creates a draft release. docs/releasing.md describes the steps before and after it.
+# Creates a draft release. docs/internals/releasing.md describes the steps before and after it.
 name: Release
 
 on:

@@ -1,4 +1,4 @@
-//! Computes a consumer group's lag and the target offsets of a reset.
+//! Collects a consumer group's progress on its partitions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,7 +6,6 @@ use std::sync::Arc;
 use chronik_client::{
     ApiError, Client, ClientError, CommittedOffset, GroupDescription, Isolation, MemberDescription, OffsetSpec,
 };
-use chronik_protocol::error::ErrorCode;
 
 /// A group's progress on one partition that is assigned or has a committed offset.
 #[derive(Clone, Debug)]
@@ -61,93 +60,6 @@ pub async fn group_progress(
         Some(PartitionProgress { topic, partition, current, leader_epoch, end, member })
     };
     Ok(partitions.into_iter().filter_map(with_end).collect())
-}
-
-/// The target of an offset reset.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ResetTarget {
-    /// The log start offset.
-    Earliest,
-    /// The high watermark.
-    Latest,
-    /// This offset.
-    Offset(i64),
-    /// The first record at or after this time, in milliseconds since the Unix epoch.
-    Time(i64),
-    /// The committed offset plus this amount, which may be negative.
-    Shift(i64),
-    /// The currently committed offset, or to the end of the log if there is none.
-    Current,
-}
-
-/// A topic name, a partition index, and the offset that a reset would commit.
-pub type NewOffset = (String, i32, Result<i64, ApiError>);
-
-/// Computes the offsets that a reset would commit. As in Kafka's tool, an offset outside the log is clamped to the
-/// log's start or end.
-///
-/// # Errors
-///
-/// Fails if a request fails or is rejected.
-pub async fn compute_reset_offsets(
-    client: &mut Client,
-    group: &str,
-    partitions: &[(String, i32)],
-    target: ResetTarget,
-) -> Result<Vec<NewOffset>, ClientError> {
-    let first = query_offsets(client, partitions, OffsetSpec::Earliest).await?;
-    let ends = query_offsets(client, partitions, OffsetSpec::Latest).await?;
-    let time_offsets = match target {
-        ResetTarget::Time(timestamp_ms) => query_offsets(client, partitions, OffsetSpec::At(timestamp_ms)).await?,
-        _ => BTreeMap::new(),
-    };
-    let committed: BTreeMap<(String, i32), i64> = match target {
-        ResetTarget::Shift(_) | ResetTarget::Current => {
-            let committed = client.committed_offsets(group, None).await?;
-            committed.into_iter().map(|c| ((c.topic, c.partition), c.offset)).collect()
-        }
-        _ => BTreeMap::new(),
-    };
-    let new = |key: &(String, i32)| -> Result<i64, ApiError> {
-        let lookup = |offsets: &BTreeMap<(String, i32), Result<i64, ApiError>>| match offsets.get(key) {
-            Some(offset) => offset.clone(),
-            None => Err(ErrorCode::UnknownTopicOrPartition.into()),
-        };
-        let first = lookup(&first)?;
-        let end = lookup(&ends)?;
-        let current = committed.get(key).copied().filter(|offset| *offset >= 0);
-        let unclamped = match target {
-            ResetTarget::Earliest => first,
-            ResetTarget::Latest => end,
-            ResetTarget::Offset(offset) => offset,
-            // If no record is at or after the timestamp, the offset is reset to the end of the log.
-            ResetTarget::Time(_) => Some(lookup(&time_offsets)?).filter(|offset| *offset >= 0).unwrap_or(end),
-            ResetTarget::Shift(by) => {
-                let no_commit = || ApiError {
-                    code: -1,
-                    message: Some("cannot shift the offset because the partition has no committed offset".into()),
-                };
-                current.ok_or_else(no_commit)?.saturating_add(by)
-            }
-            ResetTarget::Current => current.unwrap_or(end),
-        };
-        Ok(unclamped.clamp(first, end.max(first)))
-    };
-    Ok(partitions.iter().map(|key| (key.0.clone(), key.1, new(key))).collect())
-}
-
-/// Returns the state of a group if it has members, which prevent a reset. As with Kafka's tool, a group that does not
-/// exist can be reset, which creates it.
-///
-/// # Errors
-///
-/// Fails if a request fails or is rejected.
-pub async fn active_state(client: &mut Client, group: &str) -> Result<Option<String>, ClientError> {
-    match client.describe_group(group).await {
-        Ok(group) => Ok(Some(group.state).filter(|state| !matches!(state.as_str(), "Empty" | "Dead"))),
-        Err(e) if e.code() == Some(ErrorCode::GroupIdNotFound) => Ok(None),
-        Err(e) => Err(e),
-    }
 }
 
 /// Returns the offset that `spec` selects in each partition, or the partition's error.

@@ -1,13 +1,16 @@
-//! Views of a whole cluster that combine the responses of several brokers. The command line and the HTTP API share
-//! them.
+//! The admin procedures that the native commands, the Kafka-compatible tools and the HTTP API share.
 //!
-//! A view uses only a [`chronik_client::Client`], so it shows what that client's user may see, and also works with
-//! Apache Kafka. This crate never prints anything and never changes a cluster.
+//! A procedure collects facts through a [`chronik_client::Client`], so it has the permissions of that client's user and
+//! also works with Apache Kafka. Pure functions turn the facts into a diagnosis. This crate never parses input
+//! and never prints.
 
 pub mod assignment;
 pub mod disk_space;
 pub mod fenced;
 pub mod groups;
+pub mod health;
+pub mod lag;
+pub mod offset_reset;
 pub mod record_times;
 pub mod redundancy;
 pub mod repair_steps;

@@ -1,10 +1,13 @@
 //! Describes whether a cluster survives the loss of a rack, and which replicas the controller has not created.
 
-use chronik_client::Client;
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_client::{Client, Metadata};
 use chronik_metadata::availability::{RackLoss, Redundancy};
 use chronik_protocol::messages::DescribeQuorumRequest;
 use tokio::time::timeout;
 
+use crate::replicas::stored_topics;
 use crate::{NODE_QUERY_TIMEOUT, join};
 
 /// Returns the cluster's report. Returns `None` if there is no active controller, the user may not describe the
@@ -47,4 +50,14 @@ pub fn missing_replicas(report: &Redundancy) -> Vec<String> {
         ));
     }
     sentences
+}
+
+/// Returns whether a fully replicated partition has several replicas in one rack and none in another running rack.
+pub fn can_use_more_racks(metadata: &Metadata) -> bool {
+    let racks: BTreeMap<i32, &str> = metadata.brokers.iter().filter_map(|b| Some((b.id, b.rack.as_deref()?))).collect();
+    let rack_count = racks.values().collect::<BTreeSet<_>>().len();
+    stored_topics(metadata).flat_map(|topic| &topic.partitions).any(|p| {
+        let used: Option<BTreeSet<_>> = p.replicas.iter().map(|id| racks.get(id)).collect();
+        p.isr.len() == p.replicas.len() && used.is_some_and(|used| used.len() < rack_count.min(p.replicas.len()))
+    })
 }

@@ -22,10 +22,11 @@ const MAX_NAMED_PARTITIONS: usize = 5;
 /// Returns one paragraph for each problem, most urgent first. Returns none if the cluster's state cannot be read,
 /// because the caller's own checks report an unreachable cluster.
 pub async fn repair_steps(client: &mut Client, metadata: &Metadata) -> Vec<String> {
-    timeout(DIAGNOSIS_TIMEOUT, diagnose(client, metadata)).await.ok().and_then(Result::ok).unwrap_or_default()
+    let steps = timeout(DIAGNOSIS_TIMEOUT, collect_and_diagnose(client, metadata)).await;
+    steps.ok().and_then(Result::ok).unwrap_or_default()
 }
 
-async fn diagnose(client: &mut Client, metadata: &Metadata) -> Result<Vec<String>, ClientError> {
+async fn collect_and_diagnose(client: &mut Client, metadata: &Metadata) -> Result<Vec<String>, ClientError> {
     let running: BTreeSet<_> = metadata.brokers.iter().map(|broker| broker.id).collect();
     let has_offline_replica = |partition: &PartitionInfo| partition.replicas.iter().any(|id| !running.contains(id));
     let is_degraded = partitions(metadata).any(|(_, p)| p.leader < 0 || has_offline_replica(p));
@@ -34,8 +35,13 @@ async fn diagnose(client: &mut Client, metadata: &Metadata) -> Result<Vec<String
     }
     let assignment = Assignment::load_best_effort(client).await?;
     let fenced = BrokerId::from_integers(&running_but_fenced(client).await?);
-    let mut steps: Vec<_> = fenced.iter().map(|id| fenced_node_step(&assignment, *id)).collect();
-    steps.extend(partition_steps(&assignment, &fenced));
+    Ok(diagnose(metadata, &assignment, &fenced))
+}
+
+/// Returns the steps for a cluster in which the `fenced` nodes are running.
+fn diagnose(metadata: &Metadata, assignment: &Assignment, fenced: &[BrokerId]) -> Vec<String> {
+    let mut steps: Vec<_> = fenced.iter().map(|id| fenced_node_step(assignment, *id)).collect();
+    steps.extend(partition_steps(assignment, fenced));
     let is_copying = |index: &usize| {
         let partition = &assignment.partitions[*index];
         partition.is_reassigning && !partition.isr.is_empty()
@@ -45,7 +51,7 @@ async fn diagnose(client: &mut Client, metadata: &Metadata) -> Result<Vec<String
         steps.push(format!(
             "Partitions that are being copied to other nodes: {}. To follow their progress, run `chronik partition \
              reassignments --wait 1h`.",
-            summarize(&assignment, &copying)
+            summarize(assignment, &copying)
         ));
     }
     let hosts: BTreeSet<_> = partitions(metadata).flat_map(|(_, partition)| &partition.replicas).collect();
@@ -58,7 +64,7 @@ async fn diagnose(client: &mut Client, metadata: &Metadata) -> Result<Vec<String
             join(&empty, " ")
         ));
     }
-    Ok(steps)
+    steps
 }
 
 /// Returns the step for a node that is running but fenced.

@@ -77,13 +77,17 @@ mod tests {
     fn data_format_is_pinned() {
         let mut results = Results::default();
         results.add(WIDE_CONSUMER, Subject::ChronikSync, Metric::BrokerLoad, 9.5);
+        results.add(WIDE_CONSUMER, Subject::Kafka, Metric::BrokerLoad, 4.75);
         let mut data = DataFile(Vec::new());
         data.add_results(&results, &goals(Section::WideConsumer));
         let key = r#""row":"10,000 partitions, 200 records/s","subject":"chronik-sync","metric":"broker CPU %""#;
+        let kafka = key.replace("chronik-sync", "kafka");
+        let latency = key.replace("broker CPU %", "end to end p99 ms");
         let expected = [
             format!(r#"{{"type":"measurement",{key},"median":9.5,"min":9.5,"max":9.5,"values":[9.5]}}"#),
-            format!(r#"{{"type":"goal",{key},"bound":"≤ 8","value":9.5,"met":false}}"#),
-            format!(r#"{{"type":"goal",{key},"bound":"≤ 1.1x chronik-previous","value":null,"met":null}}"#),
+            format!(r#"{{"type":"measurement",{kafka},"median":4.75,"min":4.75,"max":4.75,"values":[4.75]}}"#),
+            format!(r#"{{"type":"goal",{key},"bound":"≤ 1x kafka","value":2.0,"met":false}}"#),
+            format!(r#"{{"type":"goal",{latency},"bound":"≤ 1x kafka","value":null,"met":null}}"#),
         ];
         assert_eq!(data.0.iter().map(Value::to_string).collect::<Vec<_>>(), expected);
     }

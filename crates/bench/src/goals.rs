@@ -112,7 +112,7 @@ pub fn goals(section: Section) -> Vec<Goal> {
             NODE_COUNTS.map(|nodes| Goal::new(&on_nodes(nodes, SLOW_DISK), P99, Absolute, AtMost(15.0))).into()
         }
         Section::WideConsumer => {
-            vec![Goal::new(WIDE_CONSUMER, BrokerLoad, Absolute, AtMost(8.0)), not_worse(WIDE_CONSUMER, BrokerLoad)]
+            [BrokerLoad, Metric::E2eP99].map(|metric| Goal::new(WIDE_CONSUMER, metric, KAFKA, AtMost(1.0))).into()
         }
         Section::Tls => vec![Goal::new(TLS_FETCH, BrokerCpuPerGb, PREVIOUS, AtMost(0.5))],
         Section::Footprint => vec![

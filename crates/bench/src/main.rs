@@ -68,7 +68,7 @@ struct CommonArgs {
     #[arg(long, default_value = "target/bench")]
     dir: PathBuf,
     /// Path to the Chronik binary.
-    #[arg(long, default_value = "target/dist/chronik")]
+    #[arg(long, default_value = "target/release/chronik")]
     chronik: PathBuf,
     /// Path to an earlier Chronik build, which the sections wide-consumer, tls and footprint compare with.
     /// To use it in other sections, also add chronik-previous to --brokers.

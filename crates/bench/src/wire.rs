@@ -96,7 +96,19 @@ impl Connection {
     /// # Errors
     /// Fails if the request fails or the broker returns an error code.
     pub fn create_topic(&mut self, name: &str) -> Result<(), WireError> {
-        let request = Request::new(19, 4).i32(1).string(name).i32(1).i16(1).i32(0).i32(0).i32(30_000).i8(0);
+        self.change_topic(Request::new(19, 4).i32(1).string(name).i32(1).i16(1).i32(0).i32(0).i32(30_000).i8(0))
+    }
+
+    /// Increases the number of a topic's partitions to `count`.
+    ///
+    /// # Errors
+    /// Fails if the broker does not respond or returns an error.
+    pub fn create_partitions(&mut self, name: &str, count: i32) -> Result<(), WireError> {
+        self.change_topic(Request::new(37, 1).i32(1).string(name).i32(count).i32(-1).i32(30_000).i8(0))
+    }
+
+    /// Sends a CreateTopics or CreatePartitions request for one topic, and checks its error code.
+    fn change_topic(&mut self, request: Request) -> Result<(), WireError> {
         let response = self.send(request)?;
         let code = self.read(&response, |fields| {
             fields.skip(4 + 4)?;

@@ -1,6 +1,6 @@
 //! Errors that prevent a broker from starting.
 
-use chronik_metadata::feature_level::{FeatureLevelError, LATEST_LEVEL};
+use chronik_metadata::feature_level::{BASE_LEVEL, FeatureLevelError, LATEST_LEVEL};
 use chronik_metadata_log::OpenError;
 use chronik_protocol::types::Offset;
 use chronik_storage::checkpoint::CheckpointError;
@@ -55,9 +55,9 @@ pub enum StartError {
     /// The local metadata has a higher feature level than this node accepts.
     #[error(transparent)]
     FeatureLevel(FeatureLevelError),
-    /// `metadata.feature.level.max` is higher than any level of this version, so it would not hold the level.
+    /// `metadata.feature.level.max` is not a level of this version.
     #[error(
-        "metadata.feature.level.max is {0}, but the highest feature level of this version of Chronik is \
+        "metadata.feature.level.max is {0}, but this version of Chronik supports only levels {BASE_LEVEL} to \
          {LATEST_LEVEL}; set it to the level that `chronik cluster features` shows, or remove it"
     )]
     UnknownFeatureLevel(u32),

@@ -246,7 +246,7 @@ fn host_port(text: &str) -> Result<String, &'static str> {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
+    use clap::{Arg, CommandFactory};
 
     use super::*;
 
@@ -255,18 +255,63 @@ mod tests {
         Args::command().debug_assert();
     }
 
+    /// If `WRITE_PAGE` is set, as it is by `cargo xtask docs`, this test regenerates the page's tables.
     #[test]
-    fn reference_page_lists_every_command() {
-        let page = include_str!("../../../docs/reference/command-line.md");
-        for command in Args::command().get_subcommands().filter(|command| !command.is_hide_set()) {
-            let family = command.get_name();
-            let names: Vec<String> = match command.has_subcommands() {
-                true => command.get_subcommands().map(|c| format!("`{family} {}`", c.get_name())).collect(),
-                false => vec![format!("`{family}`")],
-            };
-            for name in names {
-                assert!(page.contains(&name), "{name} is missing from docs/reference/command-line.md");
-            }
+    fn reference_page_matches_the_definitions() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/command-line.md");
+        let on_disk = std::fs::read_to_string(path).expect("the page should be readable");
+        let mut root = Args::command();
+        root.build();
+        let commands = format!("| Command | Description | Flags |\n|---|---|---|\n{}", command_rows(&root, ""));
+        let mut page = replace_block(&on_disk, "commands", &commands);
+        for name in ["start", "up"] {
+            let command = root.find_subcommand(name).expect("the command should exist");
+            let rows: String = own_flags(command).map(flag_row).collect();
+            page = replace_block(&page, name, &format!("| Flag | Description |\n|---|---|\n{rows}"));
         }
+        if std::env::var_os("WRITE_PAGE").is_some() {
+            std::fs::write(path, page).expect("the page should be writable");
+        } else {
+            assert!(page == on_disk, "docs/reference/command-line.md is out of date; run `cargo xtask docs`");
+        }
+    }
+
+    /// Replaces the text between `<!-- NAME: begin -->` and `<!-- NAME: end -->`.
+    fn replace_block(page: &str, name: &str, block: &str) -> String {
+        let begin = format!("<!-- {name}: begin -->");
+        let end = format!("<!-- {name}: end -->");
+        let (before, rest) = page.split_once(&begin).expect("the page should have the begin marker");
+        let (_, after) = rest.split_once(&end).expect("the page should have the end marker");
+        format!("{before}{begin}\n\n{block}\n{end}{after}")
+    }
+
+    fn command_rows(parent: &clap::Command, prefix: &str) -> String {
+        let mut rows = String::new();
+        for command in parent.get_subcommands().filter(|c| !c.is_hide_set() && c.get_name() != "help") {
+            let name = format!("{prefix}{}", command.get_name());
+            if command.has_subcommands() {
+                rows += &command_rows(command, &format!("{name} "));
+                continue;
+            }
+            let usage = command.get_positionals().fold(name, |usage, arg| format!("{usage} {arg}"));
+            let about = command.get_about().expect("every command should have a description");
+            let flags: Vec<String> =
+                own_flags(command).filter_map(Arg::get_long).map(|long| format!("`--{long}`")).collect();
+            rows += &format!("| `{usage}` | {about}. | {} |\n", flags.join(", "));
+        }
+        rows
+    }
+
+    /// Returns the flags of `command`, except `--help` and the connection flags that most commands share.
+    fn own_flags(command: &clap::Command) -> impl Iterator<Item = &Arg> {
+        let flags = command.get_arguments().filter(|arg| arg.get_long().is_some_and(|long| long != "help"));
+        flags.filter(|arg| !arg.is_global_set() && !arg.is_hide_set())
+    }
+
+    fn flag_row(flag: &Arg) -> String {
+        let help = flag.get_help().expect("every flag should have a description");
+        let default = flag.get_default_values().first().filter(|_| flag.get_action().takes_values());
+        let default = default.map(|value| format!(" [default: {}]", value.to_string_lossy())).unwrap_or_default();
+        format!("| `{flag}` | {help}{default} |\n")
     }
 }

@@ -22,10 +22,12 @@ mod up;
 
 use std::process::ExitCode;
 
-use chronik_allocator as _;
 use clap::Parser;
 
 use crate::args::{ClusterCommand, ConfigCommand};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     chronik_env::real::disable_huge_pages();

@@ -110,8 +110,8 @@ pub fn run(Run { start: args, supervision }: &Run) -> Result<(), Failure> {
     }
 }
 
-/// Makes a panic on any thread end the process (decision 0070). The thread does not unwind, so it keeps its locks and
-/// no other thread sees the state that it was changing. The next start recovers as after a crash.
+/// Makes a panic on any thread end the process (`docs/decisions/operations.md`). The thread does not unwind, so it
+/// keeps its locks and no other thread sees the state that it was changing. The next start recovers as after a crash.
 fn exit_on_panic() {
     let print_panic = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

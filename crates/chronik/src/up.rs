@@ -120,9 +120,11 @@ pub fn run(args: &Up) -> Result<(), Failure> {
     };
     let is_secure = args.secure || dir.join(SECURE_SUBDIR).exists();
     let mut ports = Ports::default();
-    let addresses = choose_addresses(args, node_count(args, &dir)?, is_secure, &mut ports)?;
-    let settings = is_secure.then(|| prepare_tls(&dir, &addresses)).transpose()?;
-    let nodes = Arc::new(plan_nodes(&addresses, &dir, settings.as_deref()));
+    let mut nodes = plan_nodes(args, &dir, is_secure, &mut ports)?;
+    if is_secure {
+        prepare_tls(&dir, &mut nodes)?;
+    }
+    let nodes = Arc::new(nodes);
     let running = Arc::new(Mutex::new(NodeProcesses::default()));
     let signal = stop_on_signal(running.clone(), nodes.clone())?;
 
@@ -234,23 +236,17 @@ fn stop_on_signal(
     }))
 }
 
-/// The listener addresses of one node.
-struct NodeAddresses {
-    clients: SocketAddr,
-    nodes: SocketAddr,
-    http: SocketAddr,
-}
-
 /// Creates the CA, admin credentials and node certificate if they do not exist. All nodes share one certificate for
-/// `localhost`. Returns the path of their shared `server.properties`.
-fn prepare_tls(dir: &Path, addresses: &[NodeAddresses]) -> Result<PathBuf, Failure> {
+/// `localhost`. Gives each node the path of their shared `server.properties`.
+fn prepare_tls(dir: &Path, nodes: &mut [Node]) -> Result<(), Failure> {
     let host_port = |address: &SocketAddr| HostPort { host: address.ip().to_string(), port: address.port() };
-    let clients: Vec<_> = addresses.iter().map(|addresses| host_port(&addresses.clients)).collect();
+    let clients: Vec<_> = nodes.iter().map(|node| host_port(&node.address)).collect();
     let directory = SecureDir::open_or_create(&dir.join(SECURE_SUBDIR), &clients)?;
     let localhost = directory::with_default_port("localhost".to_owned());
     let settings = directory.path().join(directory::node_dir_name(&localhost)).join(directory::SETTINGS);
     directory.add(&[localhost])?;
-    Ok(settings)
+    nodes.iter_mut().for_each(|node| node.settings = Some(settings.clone()));
+    Ok(())
 }
 
 /// The results of choosing ports, besides the addresses.
@@ -265,7 +261,8 @@ struct Ports {
 }
 
 /// Assigns each node its ports. Unless a first port is 0, they are the same on every start if they are free.
-fn choose_addresses(args: &Up, count: u16, is_secure: bool, ports: &mut Ports) -> Result<Vec<NodeAddresses>, Failure> {
+fn plan_nodes(args: &Up, dir: &Path, is_secure: bool, ports: &mut Ports) -> Result<Vec<Node>, Failure> {
+    let count = node_count(args, dir)?;
     let unless_any_port = |port| if args.port == 0 { 0 } else { port };
     let mut allocate = |first| match first {
         0 => (0..count).map(|_| reserve_port(&mut ports.reserved)).collect(),
@@ -275,8 +272,11 @@ fn choose_addresses(args: &Up, count: u16, is_secure: bool, ports: &mut Ports) -
     let first_inter_node = unless_any_port(args.port.saturating_add(INTER_NODE_PORT_OFFSET));
     let inter_node = if is_secure { allocate(first_inter_node)? } else { listen.clone() };
     let http = allocate(args.http_port.unwrap_or(unless_any_port(FIRST_HTTP_PORT)))?;
-    let all = listen.into_iter().zip(inter_node).zip(http);
-    Ok(all.map(|((clients, nodes), http)| NodeAddresses { clients, nodes, http }).collect())
+    let nodes = (1..=count).zip(listen).zip(inter_node).zip(http).map(|(((id, address), inter_node), http)| {
+        let log = dir.join(format!("node-{id}.log"));
+        Node { id, address, inter_node, http, data_dir: data_dir(dir, id), log, settings: None }
+    });
+    Ok(nodes.collect())
 }
 
 fn reserve_port(reserved: &mut Vec<ReservedPort>) -> Result<SocketAddr, Failure> {
@@ -305,19 +305,6 @@ fn allocate_ports(first: u16, count: u16, ports: &mut Ports) -> Result<Vec<Socke
     let chosen = (first..end).map(at).map(choose).collect::<Result<Vec<_>, Failure>>()?;
     ports.assigned.extend(&chosen);
     Ok(chosen)
-}
-
-fn plan_nodes(addresses: &[NodeAddresses], dir: &Path, settings: Option<&Path>) -> Vec<Node> {
-    let node = |(id, addresses): (u16, &NodeAddresses)| Node {
-        id,
-        address: addresses.clients,
-        inter_node: addresses.nodes,
-        http: addresses.http,
-        data_dir: data_dir(dir, id),
-        log: dir.join(format!("node-{id}.log")),
-        settings: settings.map(Path::to_owned),
-    };
-    (1..).zip(addresses).map(node).collect()
 }
 
 fn start(node: &Node, args: &Up, all: &[Node], running: &Mutex<NodeProcesses>) -> Result<Child, Failure> {

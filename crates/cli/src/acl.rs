@@ -1,6 +1,5 @@
 //! `chronik acl list|add|remove`: manages access control lists.
 
-use chronik_client::ApiError;
 use chronik_security::Principal;
 use chronik_security::acl::{
     AccessControlEntry, AclBinding, AclBindingFilter, CLUSTER_NAME, Operation, PatternType, PermissionType,
@@ -9,22 +8,14 @@ use chronik_security::acl::{
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
 
-use crate::common::CommonArgs;
+use crate::common::{CommonArgs, Subcommands};
 use crate::error::CliError;
 use crate::report::Report;
 
 const COLUMNS: &[&str] = &["resource", "name", "pattern", "principal", "host", "operation", "permission"];
 
-#[derive(Debug, ClapArgs)]
-pub struct Args {
-    #[command(flatten)]
-    pub common: CommonArgs,
-    #[command(subcommand)]
-    command: Command,
-}
-
 #[derive(Debug, Subcommand)]
-enum Command {
+pub enum Command {
     /// List all ACLs, or only those that apply to a resource
     List(List),
     /// Add ACLs that allow or deny operations on a resource
@@ -103,13 +94,13 @@ impl Filter {
 }
 
 #[derive(Debug, ClapArgs)]
-struct List {
+pub struct List {
     #[command(flatten)]
     filter: Filter,
 }
 
 #[derive(Debug, ClapArgs)]
-struct Add {
+pub struct Add {
     /// Operations to allow or deny, such as read, write, create, delete, describe, alter-configs or all
     #[arg(required = true, value_name = "OPERATION", value_parser = parse_operation)]
     operations: Vec<Operation>,
@@ -159,7 +150,7 @@ impl Add {
 }
 
 #[derive(Debug, ClapArgs)]
-struct Remove {
+pub struct Remove {
     #[command(flatten)]
     filter: Filter,
     /// Remove all ACLs in the cluster
@@ -185,7 +176,7 @@ fn parse_principal(text: &str) -> Result<Principal, String> {
     Principal::parse_or_user(text).ok_or_else(|| "expected a user name, or TYPE:NAME such as User:alice".into())
 }
 
-pub async fn run(args: Args) -> Result<(), CliError> {
+pub async fn run(args: Subcommands<Command>) -> Result<(), CliError> {
     let common = &args.common;
     match args.command {
         Command::List(list) => {
@@ -212,13 +203,10 @@ pub async fn run(args: Args) -> Result<(), CliError> {
 }
 
 async fn run_add(common: &CommonArgs, acls: &[AclBinding]) -> Result<(), CliError> {
-    let results: Vec<Result<(), ApiError>> = common.client()?.create_acls(acls).await?;
+    let results = common.client()?.create_acls(acls).await?;
     let mut report = Report::new(COLUMNS);
     for (acl, result) in acls.iter().zip(results) {
-        match result {
-            Ok(()) => report.add_row(cells(acl)),
-            Err(error) => report.add_api_error(cells(acl), &error),
-        }
+        report.add_result(cells(acl), result.map(|()| []));
     }
     report.print(common.output)
 }

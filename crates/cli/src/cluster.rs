@@ -1,15 +1,15 @@
 //! `chronik cluster status|features`: reports the health of brokers and the metadata quorum, and the supported features
 //! and API versions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use chronik_admin::MAX_VOTER_LAG_MS;
 use chronik_admin::NODE_QUERY_TIMEOUT;
 use chronik_admin::disk_space::DiskUsage;
-use chronik_admin::redundancy::{self, missing_replicas, rack_problem};
+use chronik_admin::health::{PartitionHealth, voter_problem};
+use chronik_admin::redundancy::{self, can_use_more_racks, missing_replicas, rack_problem};
 use chronik_admin::repair_steps::repair_steps;
-use chronik_admin::replicas::stored_topics;
-use chronik_client::{Client, ClientError, Metadata, Quorum, QuorumMember};
+use chronik_admin::replicas::{partitions, stored_topics};
+use chronik_client::{BrokerInfo, Client, ClientError, Metadata, Quorum, QuorumMember};
 use chronik_metadata::availability::{RackLoss, Redundancy};
 use chronik_protocol::api;
 use clap::{Args, Subcommand};
@@ -18,7 +18,6 @@ use tokio::time::timeout;
 
 use crate::common::CommonArgs;
 use crate::error::CliError;
-use crate::min_isr::{count_under_min_isr, rejected_writes};
 use crate::report::{Output, Report, check_failures, print_json, print_line};
 
 /// The `chronik cluster` subcommands that query a running cluster.
@@ -62,87 +61,48 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
         Err(ClientError::UnsupportedVersion { .. }) => Ok(None),
         Err(e) => Err(e),
     };
-    let metadata = client.metadata(None, false).await?;
-    let partitions = || stored_topics(&metadata).flat_map(|topic| &topic.partitions);
-    let leaderless = partitions().filter(|p| p.leader < 0).count();
-    let under_replicated = partitions().filter(|p| p.isr.len() < p.replicas.len()).count();
+    let (health, metadata) = PartitionHealth::query(client).await?;
+    let PartitionHealth { leaderless, under_replicated, reassigning, .. } = health;
     let cluster_id = metadata.cluster_id.clone().unwrap_or_default();
     let topics = stored_topics(&metadata).count();
-    let count = partitions().count();
+    let count = partitions(&metadata).count();
     // With dedicated controllers, the controller ID in Metadata is an arbitrary broker.
     let controller_id = quorum.iter().flatten().next().map_or(metadata.controller_id, |quorum| quorum.leader_id);
-    let columns = &["broker", "host", "port", "rack", "controller", "leads", "replicas", "free_bytes", "total_bytes"];
-    let mut brokers = Report::new(columns);
-    for broker in &metadata.brokers {
-        let leader_count = partitions().filter(|p| p.leader == broker.id).count();
-        let replicas = partitions().filter(|p| p.replicas.contains(&broker.id)).count();
-        let controller = broker.id == controller_id;
-        let rack = broker.rack.as_ref().map_or(Value::Null, |rack| json!(rack));
-        let address = &broker.address;
-        // The disk columns stay empty if the broker is unreachable from this host or does not report its disk space.
-        let disk = timeout(NODE_QUERY_TIMEOUT, DiskUsage::query(client, broker.id))
-            .await
-            .ok()
-            .and_then(Result::ok)
-            .unwrap_or_default();
-        brokers.add_row(vec![
-            json!(broker.id),
-            json!(address.host),
-            json!(address.port),
-            rack,
-            json!(controller),
-            json!(leader_count),
-            json!(replicas),
-            json!(disk.free_bytes),
-            json!(disk.total_bytes),
-        ]);
-        if let Some(problem) = &disk.problem {
-            brokers.mark_unhealthy(problem);
-        }
-    }
-    // Metadata omits fenced brokers. If DescribeCluster is unsupported or denied, the table lacks them too.
-    for node in client.nodes().await.unwrap_or_default().into_iter().filter(|node| node.is_fenced) {
-        let replicas = partitions().filter(|p| p.replicas.contains(&node.id)).count();
-        let host = &node.address.host;
-        let port = node.address.port;
-        let mut cells = vec![json!(node.id), json!(host), json!(port), json!(node.rack), json!(false), json!(0)];
-        cells.extend([json!(replicas), Value::Null, Value::Null]);
-        brokers.add_row(cells);
-        brokers.mark_unhealthy("this broker is fenced: it is offline or cannot serve clients");
-    }
+    let brokers = broker_report(client, &metadata, controller_id).await;
     let members = quorum.as_ref().ok().and_then(Option::as_ref).map(quorum_report);
     let failures = brokers.failure_count() + members.as_ref().map_or(0, Report::failure_count);
     // Without a controller, the metadata can be outdated, and none of the steps would work.
     let steps = if quorum.is_ok() { repair_steps(client, &metadata).await } else { Vec::new() };
     let redundancy = if quorum.is_ok() { redundancy::query(client).await } else { None };
-    let under_min_isr = count_under_min_isr(client, &metadata).await;
     match output {
         Output::Json => {
             let quorum_json = |quorum: &Quorum| {
                 json!({
-                    "controller": quorum.leader_id, "epoch": quorum.leader_epoch, "high_watermark": quorum.high_watermark,
-                    "nodes": members.as_ref().map(Report::json),
+                    "controller": quorum.leader_id, "epoch": quorum.leader_epoch,
+                    "high_watermark": quorum.high_watermark, "nodes": members.as_ref().map(Report::json),
                 })
             };
             print_json(&json!({
                 "cluster_id": cluster_id, "controller": controller_id, "brokers": brokers.json(),
                 "topics": topics, "partitions": count, "leaderless_partitions": leaderless,
-                "under_replicated_partitions": under_replicated, "quorum": quorum.as_ref().ok().map(|described| described.as_ref().map(quorum_json)),
+                "under_replicated_partitions": under_replicated, "reassigning_partitions": reassigning,
+                "quorum": quorum.as_ref().ok().map(|described| described.as_ref().map(quorum_json)),
                 "repair_steps": steps, "redundancy": redundancy.as_ref().map(redundancy_json),
             }))?;
         }
         Output::Table => {
+            let moving = if reassigning > 0 { format!("  reassigning {reassigning}") } else { String::new() };
             print_line(&format!(
                 "cluster {cluster_id}  topics {topics}  partitions {count}  without leader {leaderless}  \
-                 under-replicated {under_replicated}"
+                 under-replicated {under_replicated}{moving}"
             ))?;
-            print_table(brokers)?;
+            brokers.print_table()?;
             if let (Ok(Some(quorum)), Some(members)) = (&quorum, members) {
                 let Quorum { leader_id, leader_epoch, high_watermark, .. } = quorum;
                 print_line(&format!(
                     "\nmetadata log  controller {leader_id}  epoch {leader_epoch}  high watermark {high_watermark}"
                 ))?;
-                print_table(members)?;
+                members.print_table()?;
             }
             redundancy.iter().try_for_each(|report| print_redundancy(report, &metadata))?;
             steps.iter().try_for_each(|step| print_line(&format!("\n{step}")))?;
@@ -157,10 +117,42 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
              under-replicated"
         );
     }
-    if let Some(problem) = rejected_writes(under_min_isr) {
+    if let Some(problem) = health.rejected_writes() {
         eprintln!("chronik: {problem}");
     }
     check_failures(failures + leaderless + under_replicated + usize::from(quorum.is_err()))
+}
+
+async fn broker_report(client: &mut Client, metadata: &Metadata, controller_id: i32) -> Report {
+    let columns = &["broker", "host", "port", "rack", "controller", "leads", "replicas", "free_bytes", "total_bytes"];
+    let mut report = Report::new(columns);
+    let row = |BrokerInfo { id, address, rack }: &BrokerInfo, disk: &DiskUsage| {
+        let node = [json!(id), json!(address.host), json!(address.port), json!(rack), json!(*id == controller_id)];
+        let space = [json!(disk.free_bytes), json!(disk.total_bytes)];
+        node.into_iter().chain(load_cells(metadata, *id)).chain(space).collect::<Vec<_>>()
+    };
+    for broker in &metadata.brokers {
+        // The disk columns stay empty if the broker is unreachable from this host or does not report its disk space.
+        let disk = timeout(NODE_QUERY_TIMEOUT, DiskUsage::query(client, broker.id)).await;
+        let disk = disk.ok().and_then(Result::ok).unwrap_or_default();
+        report.add_row(row(broker, &disk));
+        if let Some(problem) = &disk.problem {
+            report.mark_unhealthy(problem);
+        }
+    }
+    // Metadata omits fenced brokers. If DescribeCluster is unsupported or denied, the table lacks them too.
+    for node in client.nodes().await.unwrap_or_default().into_iter().filter(|node| node.is_fenced) {
+        report.add_row(row(&BrokerInfo { id: node.id, address: node.address, rack: node.rack }, &DiskUsage::default()));
+        report.mark_unhealthy("this broker is fenced: it is offline or cannot serve clients");
+    }
+    report
+}
+
+/// Returns the numbers of partitions that a node leads and of which it has a replica.
+pub(crate) fn load_cells(metadata: &Metadata, id: i32) -> [Value; 2] {
+    let leads = partitions(metadata).filter(|(_, partition)| partition.leader == id).count();
+    let replicas = partitions(metadata).filter(|(_, partition)| partition.replicas.contains(&id)).count();
+    [json!(leads), json!(replicas)]
 }
 
 fn redundancy_json(report: &Redundancy) -> Value {
@@ -191,16 +183,6 @@ fn print_redundancy(report: &Redundancy, metadata: &Metadata) -> Result<(), CliE
     missing_replicas(report).iter().try_for_each(|sentence| print_line(&format!("\n{sentence}")))
 }
 
-/// Returns whether a fully replicated partition has several replicas in one rack and none in another running rack.
-fn can_use_more_racks(metadata: &Metadata) -> bool {
-    let racks: BTreeMap<i32, &str> = metadata.brokers.iter().filter_map(|b| Some((b.id, b.rack.as_deref()?))).collect();
-    let rack_count = racks.values().collect::<BTreeSet<_>>().len();
-    stored_topics(metadata).flat_map(|topic| &topic.partitions).any(|p| {
-        let used: Option<BTreeSet<_>> = p.replicas.iter().map(|id| racks.get(id)).collect();
-        p.isr.len() == p.replicas.len() && used.is_some_and(|used| used.len() < rack_count.min(p.replicas.len()))
-    })
-}
-
 /// Returns a member's log end offset, or `None` if it is unknown. A new controller reports offset 0 and no image for a
 /// member that has not responded to it yet.
 pub(crate) fn known_log_end(member: &QuorumMember) -> Option<i64> {
@@ -215,17 +197,6 @@ pub(crate) fn no_controller(error: &ClientError) -> String {
     )
 }
 
-/// Prints a report as a table without failing on unhealthy rows, because the caller counts those across all of its
-/// reports.
-fn print_table(report: Report) -> Result<(), CliError> {
-    match report.print(Output::Table) {
-        Ok(()) | Err(CliError::ItemsFailed(_)) => Ok(()),
-        Err(failure) => Err(failure),
-    }
-}
-
-/// Builds the report of metadata quorum members. An offline or lagging voter is marked as unhealthy because it reduces
-/// the number of further failures that the quorum can survive.
 fn quorum_report(quorum: &Quorum) -> Report {
     let mut report = Report::new(&["node", "role", "log_end_offset", "lag", "applied", "image"]);
     for member in &quorum.members {
@@ -242,18 +213,8 @@ fn quorum_report(quorum: &Quorum) -> Report {
             json!(member.image.map(|state| state.applied)),
             json!(image),
         ]);
-        match quorum.lag_ms(member) {
-            _ if !member.is_voter => {}
-            None => {
-                report.mark_unhealthy("the controller has no record of this voter catching up with the metadata log")
-            }
-            Some(ms) if ms > MAX_VOTER_LAG_MS => {
-                report.mark_unhealthy(&format!(
-                    "this voter is offline or lagging: it was last caught up with the metadata log {} s ago",
-                    ms / 1000
-                ));
-            }
-            Some(_) => {}
+        if let Some(problem) = voter_problem(quorum, member) {
+            report.mark_unhealthy(&problem);
         }
     }
     report

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chronik_client::Client;
 use chronik_config::HostPort;
-use clap::Args;
+use clap::{Args, Subcommand};
 
 use crate::error::CliError;
 use crate::input::BootstrapServers;
@@ -28,6 +28,15 @@ pub struct CommonArgs {
     /// Print results in this format
     #[arg(long, global = true, value_enum, default_value_t = Output::Table)]
     pub output: Output,
+}
+
+// The arguments of a command with subcommands. A doc comment would replace the command's description.
+#[derive(Debug, Args)]
+pub struct Subcommands<C: Subcommand> {
+    #[command(flatten)]
+    pub common: CommonArgs,
+    #[command(subcommand)]
+    pub command: C,
 }
 
 impl CommonArgs {

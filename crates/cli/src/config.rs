@@ -10,9 +10,6 @@ use crate::common::{CommonArgs, parse_key_value};
 use crate::error::CliError;
 use crate::report::{Output, Report};
 
-/// The DescribeConfigs source ID of a config that has its default value.
-const DEFAULT_CONFIG: i8 = 5;
-
 /// The `chronik config` subcommands that operate on a running cluster.
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -147,10 +144,10 @@ async fn run_describe(client: &mut Client, output: Output, args: &Describe) -> R
     let mut entries = describe_existing(client, &resource, keys).await?;
     entries.sort_by(|a, b| a.name.cmp(&b.name));
     let mut report = Report::new(&["key", "value", "source", "read_only", "sensitive"]);
-    let is_visible = |entry: &&ConfigEntry| args.all || keys.is_some() || entry.source != DEFAULT_CONFIG;
+    let is_visible = |entry: &&ConfigEntry| args.all || keys.is_some() || !entry.is_default();
     for entry in entries.iter().filter(is_visible) {
-        let value = entry.value.as_ref().map_or(Value::Null, |value| json!(value));
         let source = json!(config_source_name(entry.source));
+        let value = json!(entry.value);
         report.add_row(vec![json!(entry.name), value, source, json!(entry.read_only), json!(entry.sensitive)]);
     }
     for key in args.keys.iter().filter(|key| !entries.iter().any(|entry| entry.name == **key)) {
@@ -173,21 +170,18 @@ async fn run_alter(
     }
     let mut report = Report::new(&["key", "value", "result"]);
     for change in changes {
-        let (key, value) = match change {
-            ConfigChange::Set(key, value) | ConfigChange::Append(key, value) | ConfigChange::Subtract(key, value) => {
-                (key, json!(value))
-            }
-            ConfigChange::Delete(key) => (key, Value::Null),
-        };
-        let status = match (change, dry_run) {
-            (ConfigChange::Delete(_), false) => "unset",
-            (ConfigChange::Delete(_), true) => "would be unset",
-            (_, false) => "set",
-            (_, true) => "would be set",
-        };
-        report.add_row(vec![json!(key), value, json!(status)]);
+        report.add_row(match change {
+            ConfigChange::Set(key, value) => change_cells(key, json!(value), dry_run),
+            ConfigChange::Delete(key) => change_cells(key, Value::Null, dry_run),
+        });
     }
     report.print(output)
+}
+
+/// Returns the row of a config or quota that was set to `value`, or unset if that is null.
+pub(crate) fn change_cells(key: &str, value: Value, dry_run: bool) -> Vec<Value> {
+    let result = if value.is_null() { "unset" } else { "set" };
+    vec![json!(key), value, if dry_run { json!(format!("would be {result}")) } else { json!(result) }]
 }
 
 /// Prints a warning for each config that was just set but that the broker ignores. The broker marks such configs in

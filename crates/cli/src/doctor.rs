@@ -8,6 +8,7 @@
 use std::net::SocketAddr;
 
 use chronik_admin::disk_space::DiskUsage;
+use chronik_admin::health::PartitionHealth;
 use chronik_admin::repair_steps::repair_steps;
 use chronik_client::{BrokerConnection, Client};
 use chronik_config::HostPort;
@@ -18,7 +19,6 @@ use serde_json::{Value, json};
 use crate::cluster::no_controller;
 use crate::common::CommonArgs;
 use crate::error::CliError;
-use crate::min_isr::{count_under_min_isr, rejected_writes};
 use crate::report::{Output, Report};
 
 #[derive(Debug, ClapArgs)]
@@ -54,11 +54,11 @@ pub async fn run(args: Args) -> Result<(), CliError> {
     // Describing the quorum also moves the client away from an isolated broker, whose metadata is outdated.
     if let Some(error) = client.quorum().await.err().filter(|e| e.code() == Some(ErrorCode::NotLeaderOrFollower)) {
         report.add_failure(vec![json!("controller")], &no_controller(&error));
-    } else if let Ok(all_topics) = client.metadata(None, false).await {
+    } else if let Ok((health, all_topics)) = PartitionHealth::query(&mut client).await {
         for step in repair_steps(&mut client, &all_topics).await {
             report.add_failure(vec![json!("replication")], &step);
         }
-        if let Some(problem) = rejected_writes(count_under_min_isr(&mut client, &all_topics).await) {
+        if let Some(problem) = health.rejected_writes() {
             report.add_failure(vec![json!("writes")], &problem);
         }
     }

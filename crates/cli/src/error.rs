@@ -2,7 +2,7 @@
 
 use std::io;
 
-use chronik_client::ClientError;
+use chronik_client::{ApiError, ClientError};
 
 /// An error that ends a command. Its message is printed as one line on standard error.
 #[derive(Debug, thiserror::Error)]
@@ -22,6 +22,12 @@ pub enum CliError {
     /// Reading input or writing output failed (exit code 1).
     #[error("I/O error: {0}")]
     Io(#[from] io::Error),
+}
+
+impl From<ApiError> for CliError {
+    fn from(error: ApiError) -> Self {
+        CliError::Client(error.into())
+    }
 }
 
 impl CliError {

@@ -39,7 +39,6 @@ mod group;
 mod input;
 pub mod kafka;
 mod meta;
-mod min_isr;
 mod node;
 mod partition;
 mod perf;
@@ -60,6 +59,7 @@ mod user;
 use clap::Subcommand;
 
 pub use crate::common::CommonArgs;
+use crate::common::Subcommands;
 pub use crate::error::CliError;
 pub use crate::report::{Output, Report, print_json};
 
@@ -67,25 +67,25 @@ pub use crate::report::{Output, Report, print_json};
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Manage topics and their partitions, offsets and records
-    Topic(topic::Args),
+    Topic(Subcommands<topic::Command>),
     /// Manage the leaders and replicas of partitions
-    Partition(partition::Args),
+    Partition(Subcommands<partition::Command>),
     /// Produce each line of standard input as a record
     Produce(produce::Args),
     /// Consume records and print them
     Consume(consume::Args),
     /// Manage consumer groups: show members and lag, reset or delete offsets
-    Group(group::Args),
+    Group(Subcommands<group::Command>),
     /// List, describe or abort transactions
-    Txn(txn::Args),
+    Txn(Subcommands<txn::Command>),
     /// Manage client quotas: byte rates, request time, partition mutations and connection rates
-    Quota(quota::Args),
+    Quota(Subcommands<quota::Command>),
     /// Manage users and their SCRAM passwords
-    User(user::Args),
+    User(Subcommands<user::Command>),
     /// Manage access control lists (ACLs)
-    Acl(acl::Args),
+    Acl(Subcommands<acl::Command>),
     /// List, check, drain or remove cluster nodes
-    Node(node::Args),
+    Node(Subcommands<node::Command>),
     /// Spread each topic's replicas and leaders, and the bytes on disk, evenly over nodes and racks
     Balance(balance::Args),
     /// Back up records, committed offsets, configs, ACLs and users to a directory, or verify a backup
@@ -99,83 +99,55 @@ pub enum Command {
     /// Collect diagnostic information for a bug report or an incident
     Debug(debug::Args),
     /// Measure throughput and latency
-    Perf(perf::Args),
+    Perf(Subcommands<perf::Command>),
     /// Inspect a data directory without starting a broker
     Storage(storage::Args),
     /// Inspect the metadata log in a data directory without starting a broker
     Meta(meta::Args),
 }
 
-impl Command {
-    fn output(&self) -> Output {
-        match self {
-            Command::Topic(args) => args.common.output,
-            Command::Partition(args) => args.common.output,
-            Command::Produce(args) => args.common.output,
-            Command::Consume(args) => args.common.output,
-            Command::Group(args) => args.common.output,
-            Command::Txn(args) => args.common.output,
-            Command::Quota(args) => args.common.output,
-            Command::User(args) => args.common.output,
-            Command::Acl(args) => args.common.output,
-            Command::Node(args) => args.common.output,
-            Command::Balance(args) => args.common.output,
-            Command::Backup(args) => args.common.output,
-            Command::Restore(args) => args.common.output,
-            Command::Ready(args) => args.common.output,
-            Command::Doctor(args) => args.common.output,
-            Command::Debug(args) => args.common.output,
-            Command::Perf(args) => args.common.output,
-            Command::Storage(args) => args.output,
-            Command::Meta(args) => args.output,
-        }
-    }
-}
-
 /// Runs a command and returns its exit code.
 pub fn run(command: Command) -> u8 {
-    let output = command.output();
-    finish(
-        output,
-        block_on(async move {
-            match command {
-                Command::Topic(args) => topic::run(args).await,
-                Command::Partition(args) => partition::run(args).await,
-                Command::Produce(args) => produce::run(args).await,
-                Command::Consume(args) => consume::run(args).await,
-                Command::Group(args) => group::run(args).await,
-                Command::Txn(args) => txn::run(args).await,
-                Command::Quota(args) => quota::run(args).await,
-                Command::User(args) => user::run(args).await,
-                Command::Acl(args) => acl::run(args).await,
-                Command::Node(args) => node::run(args).await,
-                Command::Balance(args) => balance::run(args).await,
-                Command::Backup(args) => backup::backup(args).await,
-                Command::Restore(args) => backup::restore(args).await,
-                Command::Ready(args) => ready::run(args).await,
-                Command::Doctor(args) => doctor::run(args).await,
-                Command::Debug(args) => debug::run(args).await,
-                Command::Perf(args) => perf::run(args).await,
-                Command::Storage(args) => storage::run(args),
-                Command::Meta(args) => meta::run(args),
-            }
-        }),
-    )
+    match command {
+        Command::Topic(args) => execute(args.common.output, topic::run(args)),
+        Command::Partition(args) => execute(args.common.output, partition::run(args)),
+        Command::Produce(args) => execute(args.common.output, produce::run(args)),
+        Command::Consume(args) => execute(args.common.output, consume::run(args)),
+        Command::Group(args) => execute(args.common.output, group::run(args)),
+        Command::Txn(args) => execute(args.common.output, txn::run(args)),
+        Command::Quota(args) => execute(args.common.output, quota::run(args)),
+        Command::User(args) => execute(args.common.output, user::run(args)),
+        Command::Acl(args) => execute(args.common.output, acl::run(args)),
+        Command::Node(args) => execute(args.common.output, node::run(args)),
+        Command::Balance(args) => execute(args.common.output, balance::run(args)),
+        Command::Backup(args) => execute(args.common.output, backup::backup(args)),
+        Command::Restore(args) => execute(args.common.output, backup::restore(args)),
+        Command::Ready(args) => execute(args.common.output, ready::run(args)),
+        Command::Doctor(args) => execute(args.common.output, doctor::run(args)),
+        Command::Debug(args) => execute(args.common.output, debug::run(args)),
+        Command::Perf(args) => execute(args.common.output, perf::run(args)),
+        Command::Storage(args) => execute(args.output, async { storage::run(args) }),
+        Command::Meta(args) => execute(args.output, async { meta::run(args) }),
+    }
 }
 
 /// Runs a `chronik config` subcommand against a running cluster and returns its exit code.
 pub fn run_config(common: &CommonArgs, command: config::Command) -> u8 {
-    finish(common.output, block_on(config::run(common, command)))
+    execute(common.output, config::run(common, command))
 }
 
 /// Runs a `chronik cluster` subcommand against a running cluster and returns its exit code.
 pub fn run_cluster(common: &CommonArgs, command: cluster::Command) -> u8 {
-    finish(common.output, block_on(cluster::run(common, command)))
+    execute(common.output, cluster::run(common, command))
 }
 
 /// Prints a report built by the caller and returns the exit code, which is 1 if any row has an error or printing fails.
 pub fn print(report: Report, output: Output) -> u8 {
     finish(output, report.print(output))
+}
+
+fn execute(output: Output, command: impl Future<Output = Result<(), CliError>>) -> u8 {
+    finish(output, block_on(command))
 }
 
 /// Runs a command to completion on a single-threaded Tokio runtime.

@@ -13,7 +13,7 @@ use clap::{Args as ClapArgs, Subcommand};
 use serde_json::json;
 
 use crate::error::CliError;
-use crate::report::{Output, Report, print_json, print_line};
+use crate::report::{Output, print_fields, print_line};
 use crate::storage::DECOMPRESSION_LIMITS;
 use crate::storage::files::{self, Batch, BatchReader};
 
@@ -205,15 +205,8 @@ fn run_verify(args: &Verify, output: Output) -> Result<(), CliError> {
         "brokers": image.brokers().count(), "topics": image.topic_count(), "partitions": image.partition_count(),
         "hash": format!("{:032x}", image.hash()),
     });
-    if output == Output::Json {
-        return print_json(&document);
-    }
-    let mut report = Report::new(&["what", "value"]);
-    for (key, value) in document.as_object().into_iter().flatten() {
-        report.add_row(vec![json!(key), json!(crate::report::format_cell(value))]);
-    }
-    report.print(output)?;
-    print_line("good")
+    print_fields(&document, output)?;
+    if output == Output::Table { print_line("good") } else { Ok(()) }
 }
 
 /// Loads the latest snapshot and returns its metadata image and file name. Returns an empty image and `None` if there

@@ -10,25 +10,17 @@ use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::common::{CommonArgs, parse_duration};
+use crate::common::{Subcommands, parse_duration};
 use crate::error::CliError;
-use crate::produce::{AcksArg, Codec, parse_acks};
+use crate::produce::{Codec, parse_acks};
 use crate::progress::Progress;
-use crate::report::{Output, Report, print_json};
+use crate::report::print_fields;
 use crate::topic::resolve_partitions;
 
 const MIB: f64 = 1024.0 * 1024.0;
 
-#[derive(Debug, ClapArgs)]
-pub struct Args {
-    #[command(flatten)]
-    pub common: CommonArgs,
-    #[command(subcommand)]
-    command: Command,
-}
-
 #[derive(Debug, Subcommand)]
-enum Command {
+pub enum Command {
     /// Measure produce throughput and batch latency
     Produce(Produce),
     /// Measure consume throughput from the beginning of a topic
@@ -38,7 +30,7 @@ enum Command {
 }
 
 #[derive(Debug, ClapArgs)]
-struct Produce {
+pub struct Produce {
     /// Topic to produce to
     topic: String,
     /// Produce this many records
@@ -55,11 +47,11 @@ struct Produce {
     codec: Codec,
     /// Wait for these acknowledgments: all, 1 or 0
     #[arg(long, value_parser = parse_acks, default_value = "all")]
-    acks: AcksArg,
+    acks: Acks,
 }
 
 #[derive(Debug, ClapArgs)]
-struct Consume {
+pub struct Consume {
     /// Topic to consume
     topic: String,
     /// Stop after this many records [default: stop at the end of the topic]
@@ -71,7 +63,7 @@ struct Consume {
 }
 
 #[derive(Debug, ClapArgs)]
-struct EndToEnd {
+pub struct EndToEnd {
     /// Topic to produce to and consume from
     topic: String,
     /// Measure this many records
@@ -82,24 +74,17 @@ struct EndToEnd {
     size: usize,
     /// Wait for these acknowledgments: all or 1
     #[arg(long, value_parser = parse_acks, default_value = "all")]
-    acks: AcksArg,
+    acks: Acks,
 }
 
-pub async fn run(args: Args) -> Result<(), CliError> {
+pub async fn run(args: Subcommands<Command>) -> Result<(), CliError> {
     let mut client = args.common.client()?;
     let measured = match args.command {
         Command::Produce(produce) => run_produce(&mut client, &produce).await?,
         Command::Consume(consume) => run_consume(&mut client, &consume).await?,
         Command::E2e(e2e) => run_e2e(&mut client, &e2e).await?,
     };
-    if args.common.output == Output::Json {
-        return print_json(&measured);
-    }
-    let mut report = Report::new(&["what", "value"]);
-    for (key, value) in measured.as_object().into_iter().flatten() {
-        report.add_row(vec![json!(key), json!(crate::report::format_cell(value))]);
-    }
-    report.print(Output::Table)
+    print_fields(&measured, args.common.output)
 }
 
 fn rounded(number: f64) -> Value {
@@ -174,7 +159,7 @@ async fn flush(client: &mut Client, producer: &mut Producer) -> Result<(), CliEr
 }
 
 fn options(acks: Acks, codec: Codec) -> ProducerOptions {
-    ProducerOptions { acks, codec: codec.into(), idempotent: acks == Acks::All, ..ProducerOptions::default() }
+    ProducerOptions { acks, codec: codec.into(), ..ProducerOptions::default() }
 }
 
 async fn run_produce(client: &mut Client, args: &Produce) -> Result<Value, CliError> {

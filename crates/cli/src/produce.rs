@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use chronik_client::{Acks, Client, ProduceResult, Producer, ProducerOptions, Resource, ResourceType};
+use chronik_client::{Acks, Client, ProduceResult, Producer, ProducerOptions, Resource};
 use chronik_env::clock::Clock;
 use chronik_env::real::RealClock;
 use chronik_protocol::batch::Compression;
 use clap::Args as ClapArgs;
-use memchr::memchr;
+use memchr::{memchr, memmem};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -50,7 +50,7 @@ pub struct Args {
     codec: Codec,
     /// Wait for these acknowledgments: all (all in-sync replicas), 1 (the leader only) or 0 (none)
     #[arg(long, value_parser = parse_acks, default_value = "all")]
-    acks: AcksArg,
+    acks: Acks,
     /// Fail if a record is not acknowledged within this duration, including retries while its partition has no leader
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "30s")]
     timeout: Duration,
@@ -72,9 +72,6 @@ pub struct Delimiter(pub Vec<u8>);
 fn parse_delimiter(text: &str) -> Result<Delimiter, String> {
     unescape_delimiter(text).map(Delimiter)
 }
-
-/// The type of the `--acks` flag.
-pub type AcksArg = Acks;
 
 pub fn parse_acks(text: &str) -> Result<Acks, String> {
     Ok(match text {
@@ -134,11 +131,9 @@ pub struct HeaderDelimiters {
 
 pub async fn run(args: Args) -> Result<(), CliError> {
     let mut client = args.common.client()?;
-    let acks: Acks = args.acks;
     let options = ProducerOptions {
-        acks,
+        acks: args.acks,
         codec: args.codec.into(),
-        idempotent: acks == Acks::All,
         delivery_timeout: args.timeout,
         ..ProducerOptions::default()
     };
@@ -311,11 +306,7 @@ impl<'a> LineProducer<'a> {
 /// Returns the batch size limit: the topic's `max.message.bytes`, capped at [`BATCH_BYTES`]. Uses the cap if the config
 /// cannot be read.
 async fn max_batch_bytes(client: &mut Client, topic: &str) -> usize {
-    const KEY: &str = "max.message.bytes";
-    let resource = Resource { kind: ResourceType::Topic, name: topic.to_owned() };
-    let configs = client.describe_configs(&resource, Some(&[KEY.to_owned()])).await;
-    let value =
-        configs.ok().and_then(|entries| entries.into_iter().find(|entry| entry.name == KEY)?.value?.parse().ok());
+    let value = client.config_value::<usize>(&Resource::topic(topic), "max.message.bytes").await.ok().flatten();
     value.unwrap_or(BATCH_BYTES).min(BATCH_BYTES)
 }
 
@@ -377,10 +368,7 @@ impl LineFormat {
 }
 
 fn split_once<'l>(text: &'l [u8], delimiter: &[u8]) -> Option<(&'l [u8], &'l [u8])> {
-    let mut at = memchr(*delimiter.first()?, text)?;
-    while !text[at..].starts_with(delimiter) {
-        at += 1 + memchr(delimiter[0], &text[at + 1..])?;
-    }
+    let at = memmem::find(text, delimiter)?;
     Some((&text[..at], &text[at + delimiter.len()..]))
 }
 

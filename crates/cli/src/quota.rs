@@ -4,20 +4,13 @@ use chronik_client::QuotaEntity;
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
 
-use crate::common::{CommonArgs, parse_key_value};
+use crate::common::{CommonArgs, Subcommands, parse_key_value};
+use crate::config::change_cells;
 use crate::error::CliError;
 use crate::report::Report;
 
-#[derive(Debug, ClapArgs)]
-pub struct Args {
-    #[command(flatten)]
-    pub common: CommonArgs,
-    #[command(subcommand)]
-    command: Command,
-}
-
 #[derive(Debug, Subcommand)]
-enum Command {
+pub enum Command {
     /// List all quotas, or those of the selected user, client ID or IP address
     List(List),
     /// Set quotas for a user, client ID or IP address
@@ -74,13 +67,13 @@ impl EntityArgs {
 }
 
 #[derive(Debug, ClapArgs)]
-struct List {
+pub struct List {
     #[command(flatten)]
     entity: EntityArgs,
 }
 
 #[derive(Debug, ClapArgs)]
-struct Set {
+pub struct Set {
     #[command(flatten)]
     entity: EntityArgs,
     /// Quotas to set: producer_byte_rate, consumer_byte_rate, request_percentage, controller_mutation_rate or
@@ -93,7 +86,7 @@ struct Set {
 }
 
 #[derive(Debug, ClapArgs)]
-struct Unset {
+pub struct Unset {
     #[command(flatten)]
     entity: EntityArgs,
     /// Quotas to remove
@@ -110,7 +103,7 @@ fn parse_quota(text: &str) -> Result<(String, f64), String> {
     Ok((key, value))
 }
 
-pub async fn run(args: Args) -> Result<(), CliError> {
+pub async fn run(args: Subcommands<Command>) -> Result<(), CliError> {
     match args.command {
         Command::List(list) => run_list(&args.common, &list).await,
         Command::Set(set) => {
@@ -150,13 +143,7 @@ async fn run_alter(
     common.client()?.alter_quotas(entity, &changes, dry_run).await?;
     let mut report = Report::new(&["quota", "value", "result"]);
     for (key, value) in changes {
-        let status = match (value, dry_run) {
-            (Some(_), false) => "set",
-            (Some(_), true) => "would be set",
-            (None, false) => "unset",
-            (None, true) => "would be unset",
-        };
-        report.add_row(vec![json!(key), json!(value), json!(status)]);
+        report.add_row(change_cells(&key, json!(value), dry_run));
     }
     report.print(common.output)
 }

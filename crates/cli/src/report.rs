@@ -2,7 +2,8 @@
 
 use std::io::{self, Write};
 
-use chronik_client::ApiError;
+use chronik_admin::join;
+use chronik_client::{ApiError, ClientError};
 use comfy_table::{CellAlignment, Table, presets};
 use indicatif::HumanBytes;
 use serde_json::{Map, Value, json};
@@ -73,6 +74,20 @@ impl Report {
         self.push_failed(cells, reason_json(reason));
     }
 
+    /// Appends the row of an item that `cells` identify, with the remaining cells or the error from `result`. A lost
+    /// connection also becomes a row, so that the report still shows what the command has already changed.
+    pub(crate) fn add_result<const N: usize>(
+        &mut self,
+        cells: Vec<Value>,
+        result: Result<[Value; N], impl Into<ClientError>>,
+    ) {
+        match result.map_err(Into::<ClientError>::into) {
+            Ok(rest) => self.add_row(cells.into_iter().chain(rest).collect()),
+            Err(ClientError::Api(e)) => self.add_api_error(cells, &e),
+            Err(e) => self.add_failure(cells, &e.to_string()),
+        }
+    }
+
     fn push_failed(&mut self, mut cells: Vec<Value>, error: Value) {
         let id_cells = cells.len();
         cells.resize(self.columns.len(), Value::Null);
@@ -90,22 +105,24 @@ impl Report {
     ///
     /// Returns [`CliError::ItemsFailed`] if any row has an error, or [`CliError::Io`] if the output cannot be written.
     pub fn print(self, output: Output) -> Result<(), CliError> {
-        let mut out = io::stdout().lock();
         match output {
-            Output::Json => writeln!(out, "{:#}", self.json())?,
-            Output::Table => {
-                write!(out, "{}", self.table())?;
-                out.flush()?;
-                for row in &self.rows {
-                    if let Some(error) = &row.error {
-                        eprintln!("chronik: {}: {}", item_name(&row.cells[..row.id_cells]), error_text(error));
-                    }
-                }
+            Output::Json => print_json(&self.json())?,
+            Output::Table => self.print_table()?,
+        }
+        self.result()
+    }
+
+    /// Prints the table and the errors of its rows. Fails only if the output cannot be written.
+    pub(crate) fn print_table(&self) -> Result<(), CliError> {
+        let mut out = io::stdout().lock();
+        write!(out, "{}", self.table())?;
+        out.flush()?;
+        for row in &self.rows {
+            if let Some(error) = &row.error {
+                eprintln!("chronik: {}: {}", item_name(&row.cells[..row.id_cells]), error_text(error));
             }
         }
-        out.flush()?;
-        drop(out);
-        self.result()
+        Ok(())
     }
 
     /// Returns the number of rows that have an error.
@@ -201,13 +218,24 @@ fn error_text(error: &Value) -> String {
 
 /// Formats partition indexes as `partition 1` or `partitions 0, 2`.
 pub fn partition_list(partitions: &[i32]) -> String {
-    let ids: Vec<String> = partitions.iter().map(i32::to_string).collect();
-    format!("partition{} {}", if ids.len() == 1 { "" } else { "s" }, ids.join(", "))
+    format!("partition{} {}", if partitions.len() == 1 { "" } else { "s" }, join(partitions, ", "))
 }
 
 /// Prints one line to standard output. Unlike `println!`, returns an error instead of panicking if the pipe is closed.
 pub fn print_line(text: &str) -> Result<(), CliError> {
     Ok(writeln!(io::stdout().lock(), "{text}")?)
+}
+
+/// Prints a JSON object, or a table with one row for each of its fields.
+pub fn print_fields(object: &Value, output: Output) -> Result<(), CliError> {
+    if output == Output::Json {
+        return print_json(object);
+    }
+    let mut report = Report::new(&["what", "value"]);
+    for (key, value) in object.as_object().into_iter().flatten() {
+        report.add_row(vec![json!(key), json!(format_cell(value))]);
+    }
+    report.print_table()
 }
 
 /// Pretty-prints a JSON document to standard output.

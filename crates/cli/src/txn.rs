@@ -8,20 +8,12 @@ use chronik_env::real::RealClock;
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::json;
 
-use crate::common::{CommonArgs, parse_duration};
+use crate::common::{Subcommands, parse_duration};
 use crate::error::CliError;
 use crate::report::Report;
 
-#[derive(Debug, ClapArgs)]
-pub struct Args {
-    #[command(flatten)]
-    pub common: CommonArgs,
-    #[command(subcommand)]
-    command: Command,
-}
-
 #[derive(Debug, Subcommand)]
-enum Command {
+pub enum Command {
     /// List transactional IDs and the state of their latest transactions
     List(List),
     /// Show the producer, timeout, age and partitions of transactions
@@ -31,20 +23,20 @@ enum Command {
 }
 
 #[derive(Debug, ClapArgs)]
-struct List {
+pub struct List {
     /// List only transactions that have been open for longer than this. With 0, list all open transactions
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     open_for: Option<Duration>,
 }
 
 #[derive(Debug, ClapArgs)]
-struct Ids {
+pub struct Ids {
     /// Transactional IDs
     #[arg(required = true, value_name = "TRANSACTIONAL-ID")]
     ids: Vec<String>,
 }
 
-pub async fn run(args: Args) -> Result<(), CliError> {
+pub async fn run(args: Subcommands<Command>) -> Result<(), CliError> {
     let mut client = args.common.client()?;
     let report = match args.command {
         Command::List(List { open_for }) => list(&mut client, open_for).await?,
@@ -102,21 +94,8 @@ async fn describe(client: &mut Client, ids: &[String]) -> Result<Report, ClientE
 async fn abort(client: &mut Client, ids: &[String]) -> Report {
     let mut report = Report::new(&["transactional_id", "previous_state", "result"]);
     for id in ids {
-        if let Ok(state) = client.describe_transaction(id).await.map(|described| described.state)
-            && state.starts_with("Prepare")
-        {
-            let reason = format!(
-                "the transaction has already ended ({state}) and waits for its markers; `chronik txn describe` lists \
-                 the partitions, and `chronik cluster status` shows why they are unavailable"
-            );
-            report.add_failure(vec![json!(id)], &reason);
-            continue;
-        }
-        match client.fence_producer(id).await {
-            Ok(before) => report.add_row(vec![json!(id), json!(before.state), json!("fenced")]),
-            Err(ClientError::Api(e)) => report.add_api_error(vec![json!(id)], &e),
-            Err(e) => report.add_failure(vec![json!(id)], &e.to_string()),
-        }
+        let fenced = client.fence_producer(id).await;
+        report.add_result(vec![json!(id)], fenced.map(|before| [json!(before.state), json!("fenced")]));
     }
     report
 }

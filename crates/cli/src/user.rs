@@ -4,23 +4,17 @@ use std::io::{BufRead, stdin};
 
 use chronik_client::{CredentialChange, Mechanism};
 use chronik_config::Password;
-use clap::{Args as ClapArgs, Subcommand, ValueEnum};
+use clap::{Args as ClapArgs, Subcommand};
 use serde_json::json;
 
-use crate::common::CommonArgs;
+use crate::common::Subcommands;
 use crate::error::CliError;
 use crate::report::Report;
 
-#[derive(Debug, ClapArgs)]
-pub struct Args {
-    #[command(flatten)]
-    pub common: CommonArgs,
-    #[command(subcommand)]
-    command: Command,
-}
+const SCRAM: [Mechanism; 2] = [Mechanism::ScramSha256, Mechanism::ScramSha512];
 
 #[derive(Debug, Subcommand)]
-enum Command {
+pub enum Command {
     /// List users and their SCRAM mechanisms
     List,
     /// Add a user or change a user's password. Reads the password from the first line of standard input
@@ -29,33 +23,32 @@ enum Command {
     Remove(Remove),
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Scram {
-    #[value(name = "SCRAM-SHA-256")]
-    Sha256,
-    #[value(name = "SCRAM-SHA-512")]
-    Sha512,
-}
-
 #[derive(Debug, ClapArgs)]
-struct Add {
+pub struct Add {
     /// Name of the user
     name: String,
-    /// Create a credential for this SCRAM mechanism. Can be repeated [default: both]
-    #[arg(long, value_name = "MECHANISM", ignore_case = true)]
-    mechanism: Vec<Scram>,
+    /// Create a credential for SCRAM-SHA-256 or SCRAM-SHA-512. Can be repeated [default: both]
+    #[arg(long, value_name = "MECHANISM", value_parser = parse_scram)]
+    mechanism: Vec<Mechanism>,
     /// Hash the password with this many iterations, from 4096 to 16384. Higher values slow down password guessing
     #[arg(long, default_value_t = 4096, value_parser = clap::value_parser!(u32).range(4096..=16_384))]
     iterations: u32,
 }
 
 #[derive(Debug, ClapArgs)]
-struct Remove {
+pub struct Remove {
     /// Name of the user
     name: String,
 }
 
-pub async fn run(args: Args) -> Result<(), CliError> {
+fn parse_scram(text: &str) -> Result<Mechanism, &'static str> {
+    SCRAM
+        .into_iter()
+        .find(|scram| scram.name().eq_ignore_ascii_case(text))
+        .ok_or("expected SCRAM-SHA-256 or SCRAM-SHA-512")
+}
+
+pub async fn run(args: Subcommands<Command>) -> Result<(), CliError> {
     let mut client = args.common.client()?;
     let mut report = Report::new(&["user", "mechanism", "iterations", "result"]);
     match args.command {
@@ -68,12 +61,8 @@ pub async fn run(args: Args) -> Result<(), CliError> {
             }
         }
         Command::Add(Add { name, mechanism, iterations }) => {
-            let selected = if mechanism.is_empty() { vec![Scram::Sha256, Scram::Sha512] } else { mechanism };
+            let mechanisms = if mechanism.is_empty() { SCRAM.to_vec() } else { mechanism };
             let password = read_password()?;
-            let mechanisms = selected.into_iter().map(|scram| match scram {
-                Scram::Sha256 => Mechanism::ScramSha256,
-                Scram::Sha512 => Mechanism::ScramSha512,
-            });
             let set = |mechanism| CredentialChange::Set { mechanism, password: password.clone(), iterations };
             // Apache Kafka allows only one change per user in a request, so each mechanism is sent separately.
             for mechanism in mechanisms {
@@ -82,10 +71,7 @@ pub async fn run(args: Args) -> Result<(), CliError> {
             }
         }
         Command::Remove(Remove { name }) => {
-            let users = client.describe_users(Some(std::slice::from_ref(&name))).await?;
-            let credentials: Vec<_> = users.into_iter().flat_map(|user| user.mechanisms).collect();
-            for (mechanism, iterations) in credentials {
-                client.alter_user(&name, &[CredentialChange::Remove(mechanism)]).await?;
+            for (mechanism, iterations) in client.delete_user(&name).await? {
                 report.add_row(vec![json!(name), json!(mechanism.name()), json!(iterations), json!("removed")]);
             }
         }

@@ -3,7 +3,8 @@
 use chronik_protocol::StrBytes;
 use chronik_protocol::messages::create_acls_request::AclCreation;
 use chronik_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use chronik_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
+use chronik_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, MetadataRequest};
 use chronik_security::Principal;
 use chronik_security::acl::{
     AccessControlEntry, AclBinding, AclBindingFilter, Operation, PatternType, PermissionType, ResourcePattern,
@@ -12,7 +13,7 @@ use chronik_security::acl::{
 
 use crate::client::Client;
 use crate::error::{ApiError, ClientError, check_error};
-use crate::metadata::str_bytes;
+use crate::metadata::{str_bytes, topic_name};
 
 impl Client {
     /// Returns the ACLs that match `filter`.
@@ -20,7 +21,7 @@ impl Client {
     /// # Errors
     ///
     /// Fails if the request fails or the broker rejects it. Returns [`ClientError::UnknownAcl`] if a matching ACL
-    /// cannot be parsed.
+    /// cannot be parsed, because skipping it would make the list incomplete.
     pub async fn describe_acls(&mut self, filter: &AclBindingFilter) -> Result<Vec<AclBinding>, ClientError> {
         let request = DescribeAclsRequest::default()
             .with_resource_type_filter(filter.resource_type.number())
@@ -41,6 +42,29 @@ impl Client {
             }
         }
         Ok(acls)
+    }
+
+    /// Returns the first of `topics` that the user may not read (KIP-430), or `None` if the broker reports none.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Metadata request fails.
+    pub async fn find_unreadable(&mut self, topics: &[&str]) -> Result<Option<String>, ClientError> {
+        const FIRST_WITH_OPERATIONS: i16 = 8;
+        const NOT_REPORTED: i32 = i32::MIN;
+        let broker = self.any_broker().await?;
+        if broker.negotiated_version::<MetadataRequest>()? < FIRST_WITH_OPERATIONS {
+            return Ok(None);
+        }
+        let entry = |name: &&str| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
+        let request = MetadataRequest::default()
+            .with_topics(Some(topics.iter().map(entry).collect()))
+            .with_allow_auto_topic_creation(false)
+            .with_include_topic_authorized_operations(true);
+        let described = broker.call(&request).await?.topics;
+        let is_denied = |bits: i32| bits != NOT_REPORTED && bits & (1 << Operation::Read.number()) == 0;
+        let denied = described.into_iter().find(|topic| is_denied(topic.topic_authorized_operations));
+        Ok(denied.and_then(|topic| topic.name).map(|name| name.to_string()))
     }
 
     /// Creates ACLs and returns one result for each, in the order of `acls`.
@@ -102,25 +126,19 @@ impl Client {
 
 fn parse_pattern(resource_type: i8, pattern_type: i8, name: &StrBytes) -> Result<ResourcePattern, ClientError> {
     Ok(ResourcePattern {
-        resource_type: ResourceType::from_number(resource_type).ok_or_else(unknown_acl)?,
-        pattern_type: PatternType::from_number(pattern_type).ok_or_else(unknown_acl)?,
+        resource_type: ResourceType::from_number(resource_type).ok_or(ClientError::UnknownAcl)?,
+        pattern_type: PatternType::from_number(pattern_type).ok_or(ClientError::UnknownAcl)?,
         name: name.to_string(),
     })
 }
 
 fn parse_entry(principal: &str, host: &str, operation: i8, permission: i8) -> Result<AccessControlEntry, ClientError> {
     // Kafka also stores ACLs whose principal has an empty name, so the name is not validated here.
-    let (kind, name) = principal.split_once(':').ok_or_else(unknown_acl)?;
+    let (kind, name) = principal.split_once(':').ok_or(ClientError::UnknownAcl)?;
     Ok(AccessControlEntry {
         principal: Principal { kind: kind.to_owned(), name: name.to_owned() },
         host: host.to_owned(),
-        operation: Operation::from_number(operation).ok_or_else(unknown_acl)?,
-        permission: PermissionType::from_number(permission).ok_or_else(unknown_acl)?,
+        operation: Operation::from_number(operation).ok_or(ClientError::UnknownAcl)?,
+        permission: PermissionType::from_number(permission).ok_or(ClientError::UnknownAcl)?,
     })
-}
-
-/// Returns the error for an ACL that this client cannot parse. Skipping that ACL would give the caller an incomplete
-/// list.
-fn unknown_acl() -> ClientError {
-    ClientError::UnknownAcl
 }

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use crate::client::Client;
 use crate::error::{ApiError, ClientError, check_error};
 use crate::metadata::{TopicInfo, str_bytes, topic_name};
-use crate::offsets::{LEADER_WAIT_TIMEOUT, RETRY_BACKOFF};
+use crate::offsets::{LEADER_WAIT_TIMEOUT, LedPartitions, RETRY_BACKOFF};
 
 /// The specification of a topic to create.
 #[derive(Clone, Debug, Default)]
@@ -146,29 +146,19 @@ impl Client {
         partitions: &[(String, i32, i64)],
     ) -> Result<Vec<(String, i32, Result<i64, ApiError>)>, ClientError> {
         let timeout_ms = self.admin_timeout_ms();
-        let mut results = Vec::new();
-        for (leader, leader_partitions) in
-            self.group_by_leader(partitions, &mut results, |(topic, p, _)| (topic.as_str(), *p)).await?
-        {
-            let mut topics: Vec<DeleteRecordsTopic> = Vec::new();
-            for (topic, partition, offset) in &leader_partitions {
-                let entry = DeleteRecordsPartition::default().with_partition_index(*partition).with_offset(*offset);
-                match topics.iter_mut().find(|t| t.name.as_str() == topic.as_str()) {
-                    Some(existing) => existing.partitions.push(entry),
-                    None => topics
-                        .push(DeleteRecordsTopic::default().with_name(topic_name(topic)).with_partitions(vec![entry])),
-                }
-            }
-            let request = DeleteRecordsRequest::default().with_topics(topics).with_timeout_ms(timeout_ms);
-            let response = match self.call_broker(leader, &request).await {
-                Ok(response) => response,
-                Err(e) => {
-                    results.extend(
-                        leader_partitions.iter().map(|(topic, p, _)| (topic.clone(), *p, Err(ApiError::from(&e)))),
-                    );
-                    continue;
-                }
+        let request = |led: &LedPartitions<i64>| {
+            let entry = |(index, offset): &(i32, i64)| {
+                DeleteRecordsPartition::default().with_partition_index(*index).with_offset(*offset)
             };
+            let topics = led.iter().map(|(name, led)| {
+                DeleteRecordsTopic::default()
+                    .with_name(topic_name(name))
+                    .with_partitions(led.iter().map(entry).collect())
+            });
+            DeleteRecordsRequest::default().with_topics(topics.collect()).with_timeout_ms(timeout_ms)
+        };
+        let mut results = Vec::new();
+        for response in self.call_leaders(partitions, request, &mut results).await? {
             for topic in response.topics {
                 for p in topic.partitions {
                     let result = check_error(p.error_code, None).map(|()| p.low_watermark);

@@ -3,18 +3,19 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, Bytes};
+use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::consumer_protocol_assignment::TopicPartition as AssignedTopic;
 use chronik_protocol::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use chronik_protocol::types::MAX_TOPIC_NAME;
 use chronik_protocol::{Decodable, Encodable, Writer};
 
+use crate::error::ApiError;
 use crate::fetch::TopicPartition;
+use crate::groups::group_by_topic;
 use crate::metadata::{str_bytes, topic_name};
 
 /// The version in which subscriptions and assignments are encoded. Every consumer can decode version 0.
 const VERSION: i16 = 0;
-/// The memory for the decoded assignments of one group, which holds 200,000 partitions with names of 50 bytes.
-pub(crate) const ASSIGNMENT_BUDGET_BYTES: usize = 16 << 20;
 
 /// Encodes the subscription to `topics` that a member sends in its JoinGroup request.
 pub(crate) fn encode_subscription(topics: &[String]) -> Bytes {
@@ -43,40 +44,35 @@ pub(crate) fn decode_subscription(mut bytes: Bytes) -> Option<Vec<String>> {
 }
 
 pub(crate) fn encode_assignment(partitions: &[TopicPartition]) -> Bytes {
-    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for (topic, partition) in partitions {
-        topics.entry(topic).or_default().push(*partition);
-    }
-    let entry = |(topic, partitions): (&str, Vec<i32>)| {
-        AssignedTopic::default().with_topic(topic_name(topic)).with_partitions(partitions)
+    let topics = group_by_topic(partitions);
+    let entry = |(topic, partitions): (String, Vec<i32>)| {
+        AssignedTopic::default().with_topic(topic_name(&topic)).with_partitions(partitions)
     };
     encode_with_version(
         &ConsumerProtocolAssignment::default().with_assigned_partitions(topics.into_iter().map(entry).collect()),
     )
 }
 
-/// Decodes a member's assigned partitions. Empty input is an empty assignment. Returns `None` if the bytes are not a
-/// valid assignment.
-pub(crate) fn decode_assignment(bytes: Bytes) -> Option<Vec<TopicPartition>> {
-    let mut budget_bytes = ASSIGNMENT_BUDGET_BYTES;
-    decode_assignment_within(bytes, &mut budget_bytes)
-}
-
-/// Like [`decode_assignment`], but subtracts the size of the result from a budget. Returns `None` if it does not fit.
-pub(crate) fn decode_assignment_within(mut bytes: Bytes, budget_bytes: &mut usize) -> Option<Vec<TopicPartition>> {
+/// Decodes a member's assigned partitions, and subtracts their size from a memory budget. Empty input is an empty
+/// assignment. Returns `None` if the bytes are not a valid assignment, and fails if it does not fit.
+pub(crate) fn decode_assignment(
+    mut bytes: Bytes,
+    budget_bytes: &mut usize,
+) -> Result<Option<Vec<TopicPartition>>, ApiError> {
     if bytes.is_empty() {
-        return Some(Vec::new());
+        return Ok(Some(Vec::new()));
     }
-    let version = read_version(&mut bytes)?;
-    let assignment = ConsumerProtocolAssignment::decode(&mut bytes, version.min(3)).ok()?;
+    let Some(version) = read_version(&mut bytes) else { return Ok(None) };
+    let Ok(assignment) = ConsumerProtocolAssignment::decode(&mut bytes, version.min(3)) else { return Ok(None) };
+    let topics = assignment.assigned_partitions;
     // A group's leader chooses the names, and each one is copied for all of its partitions.
-    if assignment.assigned_partitions.iter().any(|each| each.topic.len() > MAX_TOPIC_NAME) {
-        return None;
+    if topics.iter().any(|each| each.topic.len() > MAX_TOPIC_NAME) {
+        return Ok(None);
     }
     let size = |each: &AssignedTopic| each.partitions.len() * (size_of::<TopicPartition>() + each.topic.len());
-    *budget_bytes = budget_bytes.checked_sub(assignment.assigned_partitions.iter().map(size).sum())?;
-    let topics = assignment.assigned_partitions.into_iter();
-    Some(topics.flat_map(|t| t.partitions.into_iter().map(move |p| (t.topic.to_string(), p))).collect())
+    let too_large = || ApiError::new(ErrorCode::MessageTooLarge, "the group has too many assigned partitions to list");
+    *budget_bytes = budget_bytes.checked_sub(topics.iter().map(size).sum()).ok_or_else(too_large)?;
+    Ok(Some(topics.into_iter().flat_map(|t| t.partitions.into_iter().map(move |p| (t.topic.to_string(), p))).collect()))
 }
 
 fn read_version(bytes: &mut Bytes) -> Option<i16> {
@@ -119,19 +115,23 @@ pub(crate) fn assign_ranges(
 mod tests {
     use super::*;
 
+    fn decode_small(bytes: Bytes) -> Option<Vec<TopicPartition>> {
+        decode_assignment(bytes, &mut 1024).expect("the assignment should fit")
+    }
+
     #[test]
     fn subscription_and_assignment_round_trip() {
         let topics = ["a".to_owned(), "b".to_owned()];
         assert_eq!(decode_subscription(encode_subscription(&topics)).as_deref(), Some(&topics[..]));
         let partitions = [("a".to_owned(), 0), ("a".to_owned(), 2), ("b".to_owned(), 1)];
-        assert_eq!(decode_assignment(encode_assignment(&partitions)).as_deref(), Some(&partitions[..]));
-        assert_eq!(decode_assignment(Bytes::new()), Some(Vec::new()));
-        assert_eq!(decode_assignment(Bytes::from_static(&[0])), None);
+        assert_eq!(decode_small(encode_assignment(&partitions)).as_deref(), Some(&partitions[..]));
+        assert_eq!(decode_small(Bytes::new()), Some(Vec::new()));
+        assert_eq!(decode_small(Bytes::from_static(&[0])), None);
     }
 
     #[test]
     fn assignment_with_an_overlong_topic_name_is_invalid() {
-        let decode = |length| decode_assignment(encode_assignment(&[("a".repeat(length), 0)]));
+        let decode = |length| decode_small(encode_assignment(&[("a".repeat(length), 0)]));
         assert!(decode(MAX_TOPIC_NAME).is_some());
         assert_eq!(decode(MAX_TOPIC_NAME + 1), None);
     }
@@ -139,9 +139,11 @@ mod tests {
     #[test]
     fn assignments_of_a_group_share_a_memory_budget() {
         let encoded = encode_assignment(&vec![("a".repeat(50), 0); 100_000]);
-        let mut budget_bytes = ASSIGNMENT_BUDGET_BYTES;
-        let fits = [(); 3].map(|()| decode_assignment_within(encoded.clone(), &mut budget_bytes).is_some());
-        assert_eq!(fits, [true, true, false]);
+        let mut budget_bytes = 16 << 20;
+        let mut count = || decode_assignment(encoded.clone(), &mut budget_bytes).map(|all| all.map(|all| all.len()));
+        assert_eq!(count(), Ok(Some(100_000)));
+        assert_eq!(count(), Ok(Some(100_000)));
+        assert!(count().is_err_and(|e| e.is(ErrorCode::MessageTooLarge)));
     }
 
     #[test]

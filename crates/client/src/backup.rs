@@ -1,4 +1,5 @@
-//! The requests that only backup and restore need. Some of them use Chronik's private tagged fields (decision 0058).
+//! The requests that only backup and restore need. Some of them use Chronik's private tagged fields
+//! (`docs/decisions/tools.md`).
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

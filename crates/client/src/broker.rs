@@ -31,13 +31,20 @@ pub struct ClientOptions {
     pub connect_timeout: Duration,
     /// The default timeout for the response to one request. Produce and JoinGroup requests use their own timeouts.
     pub request_timeout: Duration,
+    /// The memory for the decoded assignments of one classic group. A partition takes 32 bytes and its topic's name.
+    pub max_assignment_bytes: usize,
 }
 
 impl Default for ClientOptions {
     fn default() -> Self {
-        let connect_timeout = Duration::from_secs(10);
-        let request_timeout = Duration::from_secs(30);
-        ClientOptions { client_id: "chronik".into(), sasl: None, tls: None, connect_timeout, request_timeout }
+        ClientOptions {
+            client_id: "chronik".into(),
+            sasl: None,
+            tls: None,
+            connect_timeout: Duration::from_secs(10),
+            request_timeout: Duration::from_secs(30),
+            max_assignment_bytes: 256 << 20,
+        }
     }
 }
 
@@ -95,7 +102,7 @@ impl BrokerConnection {
     }
 
     /// Returns whether the caller must reconnect, because a request has failed or the broker has closed the connection.
-    /// A node without a majority closes every connection after two seconds (decision 0029).
+    /// A node without a majority closes every connection after two seconds (`docs/decisions/failover.md`).
     pub(crate) fn is_broken(&mut self) -> bool {
         self.is_broken = self.is_broken || self.connection.was_closed_while_idle();
         self.is_broken

@@ -47,22 +47,16 @@ pub struct Client {
 impl Client {
     /// Creates a client without connecting to any broker.
     pub fn new(net: Arc<dyn Net>, bootstrap: Vec<HostPort>, options: ClientOptions) -> Self {
-        let brokers = BTreeMap::new();
-        let connections = BTreeMap::new();
-        let bootstrap_connection = None;
-        let controller_id = -1;
-        let router = None;
-        let throttle_ms = 0;
         Client {
             net,
             options,
             bootstrap,
-            bootstrap_connection,
-            brokers,
-            controller_id,
-            connections,
-            router,
-            throttle_ms,
+            bootstrap_connection: None,
+            brokers: BTreeMap::new(),
+            controller_id: -1,
+            connections: BTreeMap::new(),
+            router: None,
+            throttle_ms: 0,
         }
     }
 
@@ -154,7 +148,8 @@ impl Client {
 
     /// Uses `connection` for the requests that any broker can handle, and forgets the cached controller.
     pub(crate) fn prefer(&mut self, connection: BrokerConnection) {
-        (self.bootstrap_connection, self.controller_id) = (Some(connection), -1);
+        self.bootstrap_connection = Some(connection);
+        self.controller_id = -1;
     }
 
     /// Returns a connection to the broker with this ID at its advertised address, connecting if necessary.

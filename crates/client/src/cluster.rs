@@ -135,7 +135,8 @@ impl Quorum {
         })
     }
 
-    fn leader(&self) -> Option<&QuorumMember> {
+    /// Returns the active controller's own state.
+    pub fn leader(&self) -> Option<&QuorumMember> {
         self.members.iter().find(|member| member.node_id == self.leader_id)
     }
 

@@ -1,6 +1,8 @@
 //! Admin requests that describe and alter the configs of topics, brokers, broker loggers, client metrics subscriptions
 //! and groups.
 
+use std::str::FromStr;
+
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use chronik_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use chronik_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest};
@@ -33,6 +35,18 @@ pub struct Resource {
     pub name: String,
 }
 
+impl Resource {
+    /// Returns the resource of a topic.
+    pub fn topic(name: &str) -> Self {
+        Resource { kind: ResourceType::Topic, name: name.to_owned() }
+    }
+
+    /// Returns the resource of one broker.
+    pub fn broker(id: i32) -> Self {
+        Resource { kind: ResourceType::Broker, name: id.to_string() }
+    }
+}
+
 /// One config in a DescribeConfigs response.
 #[derive(Clone, Debug)]
 pub struct ConfigEntry {
@@ -53,6 +67,18 @@ pub struct ConfigEntry {
     pub documentation: Option<String>,
 }
 
+impl ConfigEntry {
+    /// Returns whether the config has its default value.
+    pub fn is_default(&self) -> bool {
+        self.source == 5
+    }
+
+    /// Returns whether the config is set on the topic itself.
+    pub fn is_topic_override(&self) -> bool {
+        self.source == 1
+    }
+}
+
 /// One operation in an IncrementalAlterConfigs request (KIP-339).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigChange {
@@ -60,10 +86,6 @@ pub enum ConfigChange {
     Set(String, String),
     /// Removes the override for a key, which reverts it to its default.
     Delete(String),
-    /// Adds a value to a list-valued key.
-    Append(String, String),
-    /// Removes a value from a list-valued key.
-    Subtract(String, String),
 }
 
 /// Returns Kafka's name for a DescribeConfigs source ID.
@@ -120,6 +142,16 @@ impl Client {
         Ok(entries.collect())
     }
 
+    /// Returns the value of one config, or `None` if the resource lacks it or it is not a `T`.
+    ///
+    /// # Errors
+    ///
+    /// Fails as [`Client::describe_configs`] does.
+    pub async fn config_value<T: FromStr>(&mut self, resource: &Resource, key: &str) -> Result<Option<T>, ClientError> {
+        let configs = self.describe_configs(resource, Some(&[key.to_owned()])).await?;
+        Ok(configs.into_iter().find(|config| config.name == key).and_then(|config| config.value?.trim().parse().ok()))
+    }
+
     /// Applies `changes` to one resource atomically, or only validates them if `validate_only` is set.
     ///
     /// # Errors
@@ -135,8 +167,6 @@ impl Client {
             let (name, value, operation) = match change {
                 ConfigChange::Set(name, value) => (name, Some(value), 0),
                 ConfigChange::Delete(name) => (name, None, 1),
-                ConfigChange::Append(name, value) => (name, Some(value), 2),
-                ConfigChange::Subtract(name, value) => (name, Some(value), 3),
             };
             AlterableConfig::default()
                 .with_name(str_bytes(name))

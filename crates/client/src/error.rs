@@ -107,6 +107,11 @@ pub struct ApiError {
 }
 
 impl ApiError {
+    /// Creates an error with a detail message.
+    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
+        ApiError { code: code.code(), message: Some(message.into()) }
+    }
+
     /// Returns the name of the error code, such as `UNKNOWN_TOPIC_OR_PARTITION`.
     pub fn name(&self) -> String {
         name_of(self.code)
@@ -138,7 +143,7 @@ impl ApiError {
 
     /// Returns the LEADER_NOT_AVAILABLE error for a partition that exists but has no leader.
     pub(crate) fn no_leader() -> Self {
-        ApiError { message: Some("the partition has no leader".into()), ..ErrorCode::LeaderNotAvailable.into() }
+        ApiError::new(ErrorCode::LeaderNotAvailable, "the partition has no leader")
     }
 }
 
@@ -151,7 +156,7 @@ impl From<&ClientError> for ApiError {
             error if error.is_disconnect() => ErrorCode::NetworkException,
             _ => ErrorCode::UnknownServerError,
         };
-        ApiError { message: Some(error.to_string()), ..code.into() }
+        ApiError::new(code, error.to_string())
     }
 }
 

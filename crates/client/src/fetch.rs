@@ -141,11 +141,8 @@ impl Fetcher {
     /// Marks a partition as temporarily unavailable, whether or not it has a fetch position. If it is already marked,
     /// only the reason is updated.
     pub fn mark_unavailable(&mut self, tp: TopicPartition, reason: ApiError) {
-        let unavailability = self
-            .unavailable
-            .entry(tp)
-            .or_insert_with(|| Unavailability { since: Instant::now(), reason: reason.clone() });
-        unavailability.reason = reason;
+        let since = self.unavailable.get(&tp).map_or_else(Instant::now, |earlier| earlier.since);
+        self.unavailable.insert(tp, Unavailability { since, reason });
     }
 
     /// Returns the partitions that are temporarily unavailable.
@@ -304,30 +301,20 @@ impl Fetcher {
     }
 
     fn build_request(&self, partitions: &[TopicPartition], version: i16) -> FetchRequest {
-        let mut topics: Vec<FetchTopic> = Vec::new();
-        let mut last_topic: Option<&str> = None;
-        for tp in partitions {
-            let (name, partition) = tp;
-            let entry = FetchPartition::default()
-                .with_partition(*partition)
-                .with_current_leader_epoch(-1)
+        let entry = |tp: &TopicPartition| {
+            FetchPartition::default()
+                .with_partition(tp.1)
                 .with_fetch_offset(self.positions.get(tp).copied().unwrap_or_default())
-                .with_last_fetched_epoch(-1)
-                .with_log_start_offset(-1)
-                .with_partition_max_bytes(self.limits.partition_max_bytes);
-            match topics.last_mut() {
-                Some(topic) if last_topic == Some(name) => topic.partitions.push(entry),
-                _ => {
-                    let topic = FetchTopic::default().with_partitions(vec![entry]);
-                    let id = self.topics.get(name).map(|info| info.id).unwrap_or_default();
-                    topics.push(match version {
-                        MIN_TOPIC_ID_VERSION.. => topic.with_topic_id(id),
-                        _ => topic.with_topic(topic_name(name)),
-                    });
-                    last_topic = Some(name);
-                }
+                .with_partition_max_bytes(self.limits.partition_max_bytes)
+        };
+        let topics = partitions.chunk_by(|a, b| a.0 == b.0).map(|of_topic| {
+            let name = &of_topic[0].0;
+            let topic = FetchTopic::default().with_partitions(of_topic.iter().map(entry).collect());
+            match version {
+                MIN_TOPIC_ID_VERSION.. => topic.with_topic_id(self.topics.get(name).map(|t| t.id).unwrap_or_default()),
+                _ => topic.with_topic(topic_name(name)),
             }
-        }
+        });
         FetchRequest::default()
             .with_replica_id(BrokerId(-1))
             .with_max_wait_ms(i32::try_from(self.limits.max_wait.as_millis()).unwrap_or(i32::MAX))
@@ -336,7 +323,7 @@ impl Fetcher {
             .with_isolation_level(self.isolation as i8)
             .with_session_id(0)
             .with_session_epoch(-1)
-            .with_topics(topics)
+            .with_topics(topics.collect())
     }
 
     /// Decodes one partition's records and advances its fetch position past them.

@@ -14,7 +14,7 @@ use chronik_protocol::messages::{
     OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
 };
 
-use crate::assignment::{ASSIGNMENT_BUDGET_BYTES, decode_assignment_within};
+use crate::assignment::decode_assignment;
 use crate::client::Client;
 use crate::error::{ApiError, ClientError, check_error};
 use crate::fetch::TopicPartition;
@@ -129,8 +129,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Returns GROUP_ID_NOT_FOUND if the group does not exist. Also fails if the coordinator cannot be reached or
-    /// rejects the request.
+    /// Returns GROUP_ID_NOT_FOUND if the group does not exist, and MESSAGE_TOO_LARGE if its assignments exceed
+    /// `max_assignment_bytes`. Also fails if the coordinator cannot be reached or rejects the request.
     pub async fn describe_group(&mut self, group: &str) -> Result<GroupDescription, ClientError> {
         let coordinator = self.coordinator(group).await?;
         let broker = self.broker(coordinator).await?;
@@ -173,17 +173,20 @@ impl Client {
         if described.group_state.as_str() == "Dead" {
             return Err(ApiError::from(ErrorCode::GroupIdNotFound).into());
         }
-        let mut budget_bytes = ASSIGNMENT_BUDGET_BYTES;
-        let members = described.members.into_iter().map(|m| MemberDescription {
-            member_id: m.member_id.to_string(),
-            instance_id: m.group_instance_id.map(|id| id.to_string()),
-            client_id: m.client_id.to_string(),
-            host: m.client_host.to_string(),
-            // Groups with another protocol type, such as Kafka Connect, use their own assignment format. An assignment
-            // that does not decode is shown as empty.
-            assignment: decode_assignment_within(m.member_assignment, &mut budget_bytes).unwrap_or_default(),
-            target: None,
-        });
+        let mut budget_bytes = self.options.max_assignment_bytes;
+        let mut members = Vec::new();
+        for m in described.members {
+            members.push(MemberDescription {
+                member_id: m.member_id.to_string(),
+                instance_id: m.group_instance_id.map(|id| id.to_string()),
+                client_id: m.client_id.to_string(),
+                host: m.client_host.to_string(),
+                // Groups with another protocol type, such as Kafka Connect, use their own assignment format. An
+                // assignment that does not decode is shown as empty.
+                assignment: decode_assignment(m.member_assignment, &mut budget_bytes)?.unwrap_or_default(),
+                target: None,
+            });
+        }
         Ok(GroupDescription {
             group: group.to_owned(),
             group_type: "classic",
@@ -192,7 +195,7 @@ impl Client {
             protocol: described.protocol_data.to_string(),
             coordinator,
             epochs: None,
-            members: members.collect(),
+            members,
         })
     }
 
@@ -213,26 +216,18 @@ impl Client {
         let request = |version: i16| match version {
             // OffsetFetch v8 and later take a list of groups (KIP-709).
             8.. => {
-                let topics = by_topic.as_ref().map(|topics| {
-                    let entry = |(topic, partitions): (&String, &Vec<i32>)| {
-                        OffsetFetchRequestTopics::default()
-                            .with_name(topic_name(topic))
-                            .with_partition_indexes(partitions.clone())
-                    };
-                    topics.iter().map(entry).collect()
-                });
+                let entry = |(topic, indexes): (String, Vec<i32>)| {
+                    OffsetFetchRequestTopics::default().with_name(topic_name(&topic)).with_partition_indexes(indexes)
+                };
+                let topics = by_topic.map(|topics| topics.into_iter().map(entry).collect());
                 let group = OffsetFetchRequestGroup::default().with_group_id(id).with_topics(topics);
                 OffsetFetchRequest::default().with_groups(vec![group])
             }
             _ => {
-                let topics = by_topic.as_ref().map(|topics| {
-                    let entry = |(topic, partitions): (&String, &Vec<i32>)| {
-                        OffsetFetchRequestTopic::default()
-                            .with_name(topic_name(topic))
-                            .with_partition_indexes(partitions.clone())
-                    };
-                    topics.iter().map(entry).collect()
-                });
+                let entry = |(topic, indexes): (String, Vec<i32>)| {
+                    OffsetFetchRequestTopic::default().with_name(topic_name(&topic)).with_partition_indexes(indexes)
+                };
+                let topics = by_topic.map(|topics| topics.into_iter().map(entry).collect());
                 OffsetFetchRequest::default().with_group_id(id).with_topics(topics)
             }
         };
@@ -326,12 +321,8 @@ impl Client {
             .with_retention_time_ms(-1)
             .with_topics(topics);
         let response = self.broker(coordinator).await?.call_with(2..=9, |_| request).await?;
-        let results = response.topics.into_iter().flat_map(|topic| {
-            let name = topic.name.to_string();
-            topic
-                .partitions
-                .into_iter()
-                .map(move |p| (name.clone(), p.partition_index, check_error(p.error_code, None)))
+        let results = response.topics.iter().flat_map(|t| {
+            t.partitions.iter().map(move |p| (t.name.to_string(), p.partition_index, check_error(p.error_code, None)))
         });
         Ok(results.collect())
     }
@@ -374,12 +365,8 @@ impl Client {
             .with_topics(group_by_topic(partitions).into_iter().map(entry).collect());
         let response = self.broker(coordinator).await?.call(&request).await?;
         check_error(response.error_code, None)?;
-        let results = response.topics.into_iter().flat_map(|topic| {
-            let name = topic.name.to_string();
-            topic
-                .partitions
-                .into_iter()
-                .map(move |p| (name.clone(), p.partition_index, check_error(p.error_code, None)))
+        let results = response.topics.iter().flat_map(|t| {
+            t.partitions.iter().map(move |p| (t.name.to_string(), p.partition_index, check_error(p.error_code, None)))
         });
         Ok(results.collect())
     }
@@ -390,7 +377,8 @@ fn assigned_partitions(assignment: Assignment) -> Vec<TopicPartition> {
     topics.flat_map(|t| t.partitions.into_iter().map(move |p| (t.topic_name.to_string(), p))).collect()
 }
 
-pub(crate) fn group_by_topic(partitions: &[TopicPartition]) -> BTreeMap<String, Vec<i32>> {
+/// Returns the partition indexes of each topic, in their original order.
+pub fn group_by_topic(partitions: &[TopicPartition]) -> BTreeMap<String, Vec<i32>> {
     let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for (topic, partition) in partitions {
         topics.entry(topic.clone()).or_default().push(*partition);

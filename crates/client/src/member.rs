@@ -25,6 +25,9 @@ const PROTOCOL_TYPE: &str = "consumer";
 /// The only partition assignor that this client supports.
 const ASSIGNOR: &str = "range";
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// The maximum time that the coordinator waits for the member to rejoin during a rebalance.
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The configuration of a [`GroupMember`].
 #[derive(Clone, Debug)]
@@ -35,23 +38,12 @@ pub struct GroupOptions {
     pub create_topics: bool,
     /// The time without a heartbeat after which the coordinator removes the member (`session.timeout.ms`).
     pub session_timeout: Duration,
-    /// The maximum time that the coordinator waits for the member to rejoin during a rebalance.
-    pub rebalance_timeout: Duration,
-    /// The interval between heartbeats (`heartbeat.interval.ms`).
-    pub heartbeat_interval: Duration,
 }
 
 impl GroupOptions {
-    /// Returns the default options for `group`: a 45 s session timeout, a 60 s rebalance timeout, a 3 s heartbeat
-    /// interval, and no topic auto-creation.
+    /// Returns the default options for `group`: a 45 s session timeout and no topic auto-creation.
     pub fn new(group: String) -> Self {
-        GroupOptions {
-            group,
-            create_topics: false,
-            session_timeout: Duration::from_secs(45),
-            rebalance_timeout: Duration::from_secs(60),
-            heartbeat_interval: Duration::from_secs(3),
-        }
+        GroupOptions { group, create_topics: false, session_timeout: Duration::from_secs(45) }
     }
 }
 
@@ -110,7 +102,7 @@ impl GroupMember {
     /// Fails on a non-retriable error, or with the last error if the join does not complete within the rebalance
     /// timeout plus the request timeout.
     pub async fn join(&mut self, client: &mut Client) -> Result<(), ClientError> {
-        let deadline = Instant::now() + self.options.rebalance_timeout + client.options.request_timeout;
+        let deadline = Instant::now() + REBALANCE_TIMEOUT + client.options.request_timeout;
         loop {
             let error = match self.join_and_sync(client).await {
                 Ok(assignment) => {
@@ -172,7 +164,8 @@ impl GroupMember {
         };
         let response = client.broker(coordinator).await?.call_with(0..=5, request).await?;
         check_error(response.error_code, None)?;
-        decode_assignment(response.assignment).ok_or_else(|| {
+        let mut budget_bytes = client.options.max_assignment_bytes;
+        decode_assignment(response.assignment, &mut budget_bytes)?.ok_or_else(|| {
             ClientError::Records("cannot decode the partition assignment in the SyncGroup response".into())
         })
     }
@@ -185,11 +178,11 @@ impl GroupMember {
         let request = JoinGroupRequest::default()
             .with_group_id(self.group_id())
             .with_session_timeout_ms(ms(self.options.session_timeout))
-            .with_rebalance_timeout_ms(ms(self.options.rebalance_timeout))
+            .with_rebalance_timeout_ms(ms(REBALANCE_TIMEOUT))
             .with_member_id(str_bytes(&self.member_id))
             .with_protocol_type(str_bytes(PROTOCOL_TYPE))
             .with_protocols(vec![protocol]);
-        let timeout = self.options.rebalance_timeout + client.options.request_timeout;
+        let timeout = REBALANCE_TIMEOUT + client.options.request_timeout;
         let broker = client.broker(coordinator).await?;
         let version = broker.negotiated_version::<JoinGroupRequest>()?;
         broker.call_at(&request, version, timeout).await
@@ -206,7 +199,7 @@ impl GroupMember {
     ///
     /// Fails if the coordinator returns an error that rejoining cannot resolve.
     pub async fn heartbeat(&mut self, client: &mut Client) -> Result<bool, ClientError> {
-        if self.last_heartbeat.elapsed() < self.options.heartbeat_interval {
+        if self.last_heartbeat.elapsed() < HEARTBEAT_INTERVAL {
             return Ok(false);
         }
         let request = HeartbeatRequest::default()

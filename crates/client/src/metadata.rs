@@ -80,6 +80,18 @@ pub struct Metadata {
 }
 
 impl Metadata {
+    /// Looks up a topic.
+    ///
+    /// # Errors
+    ///
+    /// Returns the broker's error for the topic, or UNKNOWN_TOPIC_OR_PARTITION if the response omits it.
+    pub fn topic(&self, name: &str) -> Result<&TopicInfo, ApiError> {
+        match self.topics.binary_search_by(|(other, _)| other.as_str().cmp(name)) {
+            Ok(index) => self.topics[index].1.as_ref().map_err(ApiError::clone),
+            Err(_) => Err(ErrorCode::UnknownTopicOrPartition.into()),
+        }
+    }
+
     /// Returns the topics for which the broker reported no error.
     pub fn valid_topics(&self) -> impl Iterator<Item = &TopicInfo> {
         self.topics.iter().filter_map(|(_, topic)| topic.as_ref().ok())

@@ -6,6 +6,7 @@ use std::time::Duration;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use chronik_protocol::messages::{BrokerId, ListOffsetsRequest};
+use chronik_protocol::request::Request;
 
 use tokio::time::{Instant, sleep};
 
@@ -48,6 +49,9 @@ impl OffsetSpec {
 /// A topic name, a partition index, and the result of an offset lookup. The offset is -1 if no record matches.
 pub type PartitionOffset = (String, i32, Result<i64, ApiError>);
 
+/// The partitions that one leader receives, by topic, each with its index and the argument of the request.
+pub(crate) type LedPartitions<T> = BTreeMap<String, Vec<(i32, T)>>;
+
 impl Client {
     /// Looks up offsets and returns them sorted by topic and partition. While a partition has no leader or its leader
     /// is not ready, retries for up to 5 seconds or the request timeout, whichever is shorter.
@@ -89,35 +93,23 @@ impl Client {
         partitions: &[(String, i32, OffsetSpec)],
         isolation: Isolation,
     ) -> Result<Vec<PartitionOffset>, ClientError> {
-        let mut results = Vec::new();
-        for (leader, leader_partitions) in
-            self.group_by_leader(partitions, &mut results, |(topic, p, _)| (topic.as_str(), *p)).await?
-        {
-            let mut topics: Vec<ListOffsetsTopic> = Vec::new();
-            for (topic, partition, spec) in &leader_partitions {
-                let entry = ListOffsetsPartition::default()
-                    .with_partition_index(*partition)
+        let request = |led: &LedPartitions<OffsetSpec>| {
+            let entry = |(index, spec): &(i32, OffsetSpec)| {
+                ListOffsetsPartition::default()
+                    .with_partition_index(*index)
                     .with_current_leader_epoch(-1)
-                    .with_timestamp(spec.timestamp());
-                match topics.iter_mut().find(|t| t.name.as_str() == topic.as_str()) {
-                    Some(existing) => existing.partitions.push(entry),
-                    None => topics
-                        .push(ListOffsetsTopic::default().with_name(topic_name(topic)).with_partitions(vec![entry])),
-                }
-            }
-            let request = ListOffsetsRequest::default()
+                    .with_timestamp(spec.timestamp())
+            };
+            let topics = led.iter().map(|(name, led)| {
+                ListOffsetsTopic::default().with_name(topic_name(name)).with_partitions(led.iter().map(entry).collect())
+            });
+            ListOffsetsRequest::default()
                 .with_replica_id(BrokerId(-1))
                 .with_isolation_level(isolation as i8)
-                .with_topics(topics);
-            let response = match self.call_broker(leader, &request).await {
-                Ok(response) => response,
-                Err(e) => {
-                    results.extend(
-                        leader_partitions.iter().map(|(topic, p, _)| (topic.clone(), *p, Err(ApiError::from(&e)))),
-                    );
-                    continue;
-                }
-            };
+                .with_topics(topics.collect())
+        };
+        let mut results = Vec::new();
+        for response in self.call_leaders(partitions, request, &mut results).await? {
             for topic in response.topics {
                 for p in topic.partitions {
                     let result = match check_error(p.error_code, None) {
@@ -136,35 +128,37 @@ impl Client {
         Ok(results)
     }
 
-    /// Fetches metadata and groups `items` by partition leader. Items whose partition does not exist or has no leader
-    /// are added to `results` as errors.
-    pub(crate) async fn group_by_leader<'a, T, V>(
+    /// Sends one request to each leader of `partitions`, and returns the responses. Adds the partitions that do not
+    /// exist or have no reachable leader to `failures`.
+    pub(crate) async fn call_leaders<T: Copy, R: Request>(
         &mut self,
-        items: &'a [T],
-        results: &mut Vec<(String, i32, Result<V, ApiError>)>,
-        partition_of: impl Fn(&T) -> (&str, i32),
-    ) -> Result<BTreeMap<i32, Vec<&'a T>>, ClientError> {
-        let mut names: Vec<&str> = items.iter().map(|item| partition_of(item).0).collect();
+        partitions: &[(String, i32, T)],
+        request: impl Fn(&LedPartitions<T>) -> R,
+        failures: &mut Vec<PartitionOffset>,
+    ) -> Result<Vec<R::Response>, ClientError> {
+        let mut names: Vec<&str> = partitions.iter().map(|(topic, ..)| topic.as_str()).collect();
         names.sort_unstable();
         names.dedup();
         let metadata = self.metadata(Some(&names), false).await?;
-        let mut by_leader: BTreeMap<i32, Vec<&T>> = BTreeMap::new();
-        for item in items {
-            let (topic, index) = partition_of(item);
-            let topic_metadata = metadata.topics.iter().find(|(name, _)| name == topic).map(|(_, topic)| topic);
-            let error = match topic_metadata {
-                Some(Ok(info)) => match info.leader(index) {
-                    Ok(leader) => {
-                        by_leader.entry(leader).or_default().push(item);
-                        continue;
-                    }
-                    Err(e) => e,
-                },
-                Some(Err(e)) => e.clone(),
-                None => ErrorCode::UnknownTopicOrPartition.into(),
-            };
-            results.push((topic.to_owned(), index, Err(error)));
+        let mut by_leader = BTreeMap::<i32, LedPartitions<T>>::new();
+        for (topic, index, argument) in partitions {
+            match metadata.topic(topic).and_then(|info| info.leader(*index)) {
+                Ok(id) => by_leader.entry(id).or_default().entry(topic.clone()).or_default().push((*index, *argument)),
+                Err(e) => failures.push((topic.clone(), *index, Err(e))),
+            }
         }
-        Ok(by_leader)
+
+        let mut responses = Vec::new();
+        for (leader, led) in by_leader {
+            match self.call_broker(leader, &request(&led)).await {
+                Ok(response) => responses.push(response),
+                Err(e) => {
+                    for (topic, led) in led {
+                        failures.extend(led.iter().map(|(index, _)| (topic.clone(), *index, Err(ApiError::from(&e)))));
+                    }
+                }
+            }
+        }
+        Ok(responses)
     }
 }

@@ -370,7 +370,7 @@ impl Producer {
         leader: i32,
         partitions: &[i32],
     ) -> Result<BTreeMap<i32, Result<i64, ApiError>>, ClientError> {
-        let timeout_ms = i32::try_from(client.options.request_timeout.as_millis()).unwrap_or(i32::MAX);
+        let timeout_ms = client.admin_timeout_ms();
         let broker = client.broker(leader).await?;
         let max_version = broker.negotiated_version::<ProduceRequest>()?;
         let version = if self.topic.id.is_nil() { max_version.min(MIN_TOPIC_ID_VERSION - 1) } else { max_version };

@@ -1,5 +1,7 @@
 //! Admin requests that start, cancel and list partition reassignments (KIP-455).
 
+use std::collections::BTreeMap;
+
 use chronik_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use chronik_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId, ListPartitionReassignmentsRequest};
 use chronik_protocol::request::Message;
@@ -44,45 +46,34 @@ impl Reassignment {
 /// A topic name, a partition index, and the target replicas with the preferred leader first. `None` cancels the
 /// reassignment in progress.
 pub type ReassignmentTarget = (String, i32, Option<Vec<i32>>);
+/// The partitions whose reassignment or cancellation the controller rejected.
+pub type Rejected = BTreeMap<(String, i32), ApiError>;
 
 impl Client {
     /// Starts or cancels reassignments without waiting for them to complete. Returns the partitions that the controller
-    /// rejected, each with its error.
+    /// rejected. Unless `may_resize` is set, it rejects each one that would change a replication factor (KIP-860).
     ///
     /// # Errors
     ///
-    /// Fails if a request as a whole fails. Long lists are split into several requests, so some reassignments may
-    /// already have started.
+    /// Returns [`ClientError::UnsupportedVersion`] if `may_resize` is not set and the cluster cannot check that. Long
+    /// lists are split into several requests, so some reassignments may have started when a request fails.
     pub async fn reassign(
         &mut self,
-        partitions: &[ReassignmentTarget],
-    ) -> Result<Vec<(String, i32, ApiError)>, ClientError> {
-        self.reassign_with(partitions, true).await
-    }
-
-    /// Works like [`Client::reassign`]. Unless `may_resize` is set, the controller rejects each reassignment that would
-    /// change a replication factor (KIP-860).
-    ///
-    /// # Errors
-    ///
-    /// Also returns [`ClientError::UnsupportedVersion`] if `may_resize` is not set and the cluster cannot check that.
-    pub async fn reassign_with(
-        &mut self,
-        partitions: &[ReassignmentTarget],
+        targets: &[ReassignmentTarget],
         may_resize: bool,
-    ) -> Result<Vec<(String, i32, ApiError)>, ClientError> {
-        let mut failed = Vec::new();
-        for chunk in partitions.chunks(MAX_PARTITIONS_PER_REQUEST) {
-            failed.extend(self.reassign_chunk(chunk, may_resize).await?);
+    ) -> Result<Rejected, ClientError> {
+        let mut rejected = Rejected::new();
+        for chunk in targets.chunks(MAX_PARTITIONS_PER_REQUEST) {
+            rejected.extend(self.reassign_chunk(chunk, may_resize).await?);
         }
-        Ok(failed)
+        Ok(rejected)
     }
 
     async fn reassign_chunk(
         &mut self,
         partitions: &[ReassignmentTarget],
         may_resize: bool,
-    ) -> Result<Vec<(String, i32, ApiError)>, ClientError> {
+    ) -> Result<Rejected, ClientError> {
         let mut topics: Vec<ReassignableTopic> = Vec::new();
         for (topic, partition, replicas) in partitions {
             let replicas = replicas.as_ref().map(|replicas| replicas.iter().copied().map(BrokerId).collect());
@@ -101,11 +92,11 @@ impl Client {
         let min_version = if may_resize { supported.min } else { MIN_RESIZE_CHECK_VERSION };
         let response = self.controller().await?.call_with(min_version..=supported.max, |_| request).await?;
         check_error(response.error_code, response.error_message.as_ref())?;
-        let mut failed = Vec::new();
+        let mut failed = Rejected::new();
         for topic in response.responses {
             for partition in topic.partitions {
                 if let Err(e) = check_error(partition.error_code, partition.error_message.as_ref()) {
-                    failed.push((topic.name.to_string(), partition.partition_index, e));
+                    failed.insert((topic.name.to_string(), partition.partition_index), e);
                 }
             }
         }

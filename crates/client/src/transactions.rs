@@ -10,7 +10,7 @@ use chronik_protocol::request::Request;
 use tokio::time::{Instant, sleep};
 
 use crate::client::{Client, CoordinatorType, RETRY_BACKOFF};
-use crate::error::{ClientError, check_error};
+use crate::error::{ApiError, ClientError, check_error};
 use crate::fetch::TopicPartition;
 use crate::metadata::str_bytes;
 
@@ -136,16 +136,23 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Returns TRANSACTIONAL_ID_NOT_FOUND if the ID does not exist. Also fails if the coordinator cannot be reached or
-    /// rejects a request.
+    /// Returns TRANSACTIONAL_ID_NOT_FOUND if the ID does not exist. Also fails if the transaction waits for its
+    /// markers, or if the coordinator cannot be reached or rejects a request.
     pub async fn fence_producer(&mut self, id: &str) -> Result<TransactionDescription, ClientError> {
         // InitProducerId alone would create a misspelled ID and report success.
         let before = self.describe_transaction(id).await?;
+        if before.state.starts_with("Prepare") {
+            let reason = format!(
+                "the transaction has already ended ({}) and waits for its markers; `chronik txn describe` lists the \
+                 partitions, and `chronik cluster status` shows why they are unavailable",
+                before.state
+            );
+            return Err(ApiError::new(ErrorCode::ConcurrentTransactions, reason).into());
+        }
         // The timeout is never used, but it must not exceed the broker's `transaction.max.timeout.ms`.
-        let request_timeout_ms = i32::try_from(self.options.request_timeout.as_millis()).unwrap_or(i32::MAX);
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(TransactionalId(str_bytes(id))))
-            .with_transaction_timeout_ms(before.timeout_ms.min(request_timeout_ms));
+            .with_transaction_timeout_ms(before.timeout_ms.min(self.admin_timeout_ms()));
         self.call_transaction_coordinator(id, &request, |response| response.error_code).await?;
         Ok(before)
     }

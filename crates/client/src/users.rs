@@ -6,6 +6,7 @@ use chronik_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
 use chronik_protocol::messages::describe_user_scram_credentials_request::UserName;
+use chronik_protocol::messages::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult;
 use chronik_protocol::messages::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
 use chronik_security::sasl::Mechanism;
 use chronik_security::scram::{Hash, SALT_BYTES};
@@ -57,14 +58,31 @@ impl Client {
         let request = DescribeUserScramCredentialsRequest::default().with_users(names.map(user_names));
         let response = self.any_broker().await?.call(&request).await?;
         check_error(response.error_code, response.error_message.as_ref())?;
-        let user = |result: chronik_protocol::messages::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult| {
+        let user = |result: DescribeUserScramCredentialsResult| {
             check_error(result.error_code, result.error_message.as_ref())?;
-            let mechanism_for_id = |id: i8| Mechanism::ALL.into_iter().find(|mechanism| id != 0 && scram_mechanism_id(*mechanism) == id);
+            let mechanism_for_id =
+                |id: i8| Mechanism::ALL.into_iter().find(|mechanism| id != 0 && scram_mechanism_id(*mechanism) == id);
             let infos = result.credential_infos.iter();
-            let mechanisms = infos.filter_map(|info| Some((mechanism_for_id(info.mechanism)?, info.iterations.unsigned_abs())));
+            let mechanisms =
+                infos.filter_map(|info| Some((mechanism_for_id(info.mechanism)?, info.iterations.unsigned_abs())));
             Ok(UserInfo { name: result.user.to_string(), mechanisms: mechanisms.collect() })
         };
         response.results.into_iter().map(user).collect()
+    }
+
+    /// Deletes all SCRAM credentials of a user, and returns their mechanisms and iteration counts.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the user does not exist, or a request fails or is rejected. A repeated call deletes the rest.
+    pub async fn delete_user(&mut self, name: &str) -> Result<Vec<(Mechanism, u32)>, ClientError> {
+        let users = self.describe_users(Some(&[name.to_owned()])).await?;
+        let credentials: Vec<_> = users.into_iter().flat_map(|user| user.mechanisms).collect();
+        // Apache Kafka allows only one change per user in a request.
+        for (mechanism, _) in &credentials {
+            self.alter_user(name, &[CredentialChange::Remove(*mechanism)]).await?;
+        }
+        Ok(credentials)
     }
 
     /// Applies `changes` to one user's SCRAM credentials atomically. Only the salted password is sent to the broker,

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use chronik_security::AuthorizerRules;
 
 use crate::authorizer;
-use crate::error::{ConfigError, ListenerError, Problems, Warning};
+use crate::error::{ConfigError, Problems, Warning};
 use crate::groups_config::GroupsConfig;
 use crate::host_port::HostPort;
 use crate::initial_topics::InitialTopic;
@@ -18,7 +18,7 @@ use crate::quorum::{self, QuorumConfig};
 use crate::roles::Roles;
 use crate::sasl::{self, DelegationTokenConfig};
 use crate::security_checks::{self, IncompleteSetting};
-use crate::settings::{Settings, get_u64, get_usize};
+use crate::settings::Settings;
 
 /// The `flush.mode` setting: whether a batch is flushed to disk before the broker acknowledges it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -294,7 +294,10 @@ impl BrokerConfig {
             for IncompleteSetting { key, at, needs } in
                 security_checks::find_incomplete(settings, &used_listeners, roles, has_authorizer)
             {
-                problems.add(ConfigError::IncompleteSecurity { key, at, needs });
+                problems.add(ConfigError(format!(
+                    "security setting {key} ({at}) has no effect without {needs}; add the missing configuration, \
+                     remove {key}, or override this check with --insecure (allow.insecure.listeners=true)"
+                )));
             }
         }
         let inter_broker = problems.check(inter_broker)?;
@@ -315,11 +318,11 @@ impl BrokerConfig {
                 "num.replication.threads",
                 "num.background.threads",
             ]
-            .map(|key| Some(get_usize(settings, key)).filter(|count| *count > 0)),
-            broker_session_timeout_ms: get_u64(settings, "broker.session.timeout.ms"),
+            .map(|key| Some(settings.number::<usize>(key)).filter(|count| *count > 0)),
+            broker_session_timeout_ms: settings.number("broker.session.timeout.ms"),
             broker_replacement_timeout_ms: optional_limit(settings, "broker.replacement.timeout.ms"),
-            broker_heartbeat_interval_ms: get_u64(settings, "broker.heartbeat.interval.ms"),
-            initial_broker_registration_timeout_ms: get_u64(settings, "initial.broker.registration.timeout.ms"),
+            broker_heartbeat_interval_ms: settings.number("broker.heartbeat.interval.ms"),
+            initial_broker_registration_timeout_ms: settings.number("initial.broker.registration.timeout.ms"),
             rack: settings.text("broker.rack").filter(|rack| !rack.is_empty()),
             listeners,
             http_listener,
@@ -335,35 +338,31 @@ impl BrokerConfig {
             insecure,
             data_dir: data_dir?,
             accepted_metadata_end: optional_limit(settings, "metadata.log.accept.end.offset"),
-            min_free_bytes: get_u64(settings, "log.dirs.min.free.bytes"),
-            reserved_bytes: get_u64(settings, "log.dirs.reserved.bytes"),
-            slow_sync_ms: get_u64(settings, "log.dirs.slow.sync.ms"),
+            min_free_bytes: settings.number("log.dirs.min.free.bytes"),
+            reserved_bytes: settings.number("log.dirs.reserved.bytes"),
+            slow_sync_ms: settings.number("log.dirs.slow.sync.ms"),
             quota_windows: quota_windows(settings, "quota.window.num", "quota.window.size.seconds"),
             controller_quota_windows: quota_windows(
                 settings,
                 "controller.quota.window.num",
                 "controller.quota.window.size.seconds",
             ),
-            max_metric_partitions: get_usize(settings, "metrics.max.partitions"),
-            max_open_files: get_usize(settings, "log.max.open.files"),
+            max_metric_partitions: settings.number("metrics.max.partitions"),
+            max_open_files: settings.number("log.max.open.files"),
             flush_mode: FlushMode::parse(&settings.text("flush.mode").unwrap_or_default()),
             socket_send_buffer_bytes: optional_limit(settings, "socket.send.buffer.bytes"),
             socket_receive_buffer_bytes: optional_limit(settings, "socket.receive.buffer.bytes"),
-            socket_listen_backlog: get_u32(settings, "socket.listen.backlog.size"),
-            socket_request_max_bytes: get_u32(settings, "socket.request.max.bytes"),
-            max_connections: get_usize(settings, "max.connections"),
-            max_connections_per_ip: settings
-                .setting("max.connections.per.ip")
-                .map(|_| get_usize(settings, "max.connections.per.ip")),
+            socket_listen_backlog: settings.number("socket.listen.backlog.size"),
+            socket_request_max_bytes: settings.number("socket.request.max.bytes"),
+            max_connections: settings.number("max.connections"),
+            max_connections_per_ip: settings.number_if_set("max.connections.per.ip"),
             max_connections_by_ip: max_connections_by_ip?,
-            max_connection_creation_rate: settings
-                .setting("max.connection.creation.rate")
-                .map(|_| get_u32(settings, "max.connection.creation.rate")),
+            max_connection_creation_rate: settings.number_if_set("max.connection.creation.rate"),
             connections_max_idle_ms: optional_limit(settings, "connections.max.idle.ms"),
             queued_max_request_bytes: optional_limit(settings, "queued.max.request.bytes"),
-            max_in_flight_requests: get_usize(settings, "max.in.flight.requests.per.connection"),
-            batch_max_decompressed_bytes: get_u64(settings, "batch.max.decompressed.bytes"),
-            fetch_max_bytes: get_u32(settings, "fetch.max.bytes"),
+            max_in_flight_requests: settings.number("max.in.flight.requests.per.connection"),
+            batch_max_decompressed_bytes: settings.number("batch.max.decompressed.bytes"),
+            fetch_max_bytes: settings.number("fetch.max.bytes"),
             replica_fetch_max_bytes: settings.int("replica.fetch.max.bytes"),
             replica_fetch_response_max_bytes: settings.int("replica.fetch.response.max.bytes"),
             replica_fetch_wait_max_ms: settings.int("replica.fetch.wait.max.ms").max(0),
@@ -371,10 +370,10 @@ impl BrokerConfig {
             leader_replication_throttled_rate: settings.long("leader.replication.throttled.rate"),
             unclean_leader_election_enable: settings.bool("unclean.leader.election.enable"),
             unclean_recovery_timeout_ms: optional_limit(settings, "unclean.recovery.timeout.ms"),
-            metadata_snapshot_bytes: get_u64(settings, "metadata.log.max.record.bytes.between.snapshots"),
+            metadata_snapshot_bytes: settings.number("metadata.log.max.record.bytes.between.snapshots"),
             leader_balance_interval_ms: settings
                 .bool("auto.leader.rebalance.enable")
-                .then(|| get_u64(settings, "leader.imbalance.check.interval.seconds") * 1_000),
+                .then(|| settings.number::<u64>("leader.imbalance.check.interval.seconds") * 1_000),
             high_watermark_checkpoint_interval_ms: settings
                 .long("replica.high.watermark.checkpoint.interval.ms")
                 .max(1)
@@ -382,43 +381,35 @@ impl BrokerConfig {
             replica_lag_time_max_ms: settings.long("replica.lag.time.max.ms").max(1),
             reads_from_nearest_replica: reads_from_nearest_replica?,
             metadata_read_quorum: settings.bool("metadata.read.quorum"),
-            max_fetch_sessions: get_usize(settings, "max.incremental.fetch.session.cache.slots"),
-            max_request_partition_size_limit: get_usize(settings, "max.request.partition.size.limit"),
-            min_insync_replicas: settings
-                .setting("min.insync.replicas")
-                .map(|_| get_usize(settings, "min.insync.replicas")),
+            max_fetch_sessions: settings.number("max.incremental.fetch.session.cache.slots"),
+            max_request_partition_size_limit: settings.number("max.request.partition.size.limit"),
+            min_insync_replicas: settings.number_if_set("min.insync.replicas"),
             auto_create_topics_enable: settings.bool("auto.create.topics.enable"),
             delete_topic_enable: settings.bool("delete.topic.enable"),
             num_partitions: settings.int("num.partitions"),
-            default_replication_factor: settings
-                .setting("default.replication.factor")
-                .map(|_| get_i16(settings, "default.replication.factor")),
+            default_replication_factor: settings.number_if_set("default.replication.factor"),
             log_cleaner_enable: settings.bool("log.cleaner.enable"),
-            log_check_interval_ms: get_u64(settings, "log.check.interval.ms"),
-            log_cleaner_backoff_ms: get_u64(settings, "log.cleaner.backoff.ms"),
-            log_cleaner_dedupe_buffer_bytes: get_u64(settings, "log.cleaner.dedupe.buffer.size"),
-            log_flush_offset_checkpoint_interval_ms: get_u64(settings, "log.flush.offset.checkpoint.interval.ms"),
-            log_retention_check_interval_ms: get_u64(settings, "log.retention.check.interval.ms"),
-            producer_budget_bytes: get_u64(settings, "producer.state.max.bytes.per.principal"),
+            log_check_interval_ms: settings.number("log.check.interval.ms"),
+            log_cleaner_backoff_ms: settings.number("log.cleaner.backoff.ms"),
+            log_cleaner_dedupe_buffer_bytes: settings.number("log.cleaner.dedupe.buffer.size"),
+            log_flush_offset_checkpoint_interval_ms: settings.number("log.flush.offset.checkpoint.interval.ms"),
+            log_retention_check_interval_ms: settings.number("log.retention.check.interval.ms"),
+            producer_budget_bytes: settings.number("producer.state.max.bytes.per.principal"),
             producer_id_min_idle_ms: settings.long("producer.id.min.idle.ms"),
             producer_id_expiration_ms: settings.long("producer.id.expiration.ms"),
             transaction_max_timeout_ms: settings.int("transaction.max.timeout.ms"),
-            transaction_budget_bytes: get_u64(settings, "transaction.state.max.bytes.per.principal"),
+            transaction_budget_bytes: settings.number("transaction.state.max.bytes.per.principal"),
             transactional_id_expiration_ms: settings.int("transactional.id.expiration.ms").into(),
-            max_transactional_ids: get_u64(settings, "transactional.id.max.count"),
-            max_transactional_ids_per_principal: get_u64(settings, "transactional.id.max.count.per.principal"),
+            max_transactional_ids: settings.number("transactional.id.max.count"),
+            max_transactional_ids_per_principal: settings.number("transactional.id.max.count.per.principal"),
             groups: groups?,
             initial_topics: Vec::new(),
-            supported_feature_level: settings
-                .setting("metadata.feature.level.max")
-                .map(|_| get_u32(settings, "metadata.feature.level.max")),
+            supported_feature_level: settings.number_if_set("metadata.feature.level.max"),
             memory_limit_bytes: None,
             cluster_id: None,
         })
     }
-}
 
-impl BrokerConfig {
     /// Returns whether the listener at index `listener` is meant only for traffic between nodes. This is true for a
     /// controller listener, and for the inter-broker listener if clients have another listener.
     pub fn is_internal_listener(&self, listener: usize) -> bool {
@@ -485,15 +476,7 @@ fn optional_limit<T: TryFrom<i64>>(settings: &Settings, key: &'static str) -> Op
 }
 
 fn quota_windows(settings: &Settings, count_key: &'static str, seconds_key: &'static str) -> (usize, i64) {
-    (get_usize(settings, count_key), i64::from(settings.int(seconds_key)))
-}
-
-fn get_u32(settings: &Settings, key: &'static str) -> u32 {
-    u32::try_from(settings.int(key)).expect("the setting's validator should reject negative values")
-}
-
-fn get_i16(settings: &Settings, key: &'static str) -> i16 {
-    i16::try_from(settings.int(key)).expect("the setting's validator should reject values above i16::MAX")
+    (settings.number(count_key), i64::from(settings.int(seconds_key)))
 }
 
 fn check_exposure(settings: &Settings, listeners: &[Listener], http: Option<&HostPort>, problems: &mut Problems) {
@@ -501,8 +484,12 @@ fn check_exposure(settings: &Settings, listeners: &[Listener], http: Option<&Hos
         problems.check(listener.reject_if_exposed(settings));
     }
     if let Some(address) = http.filter(|address| !address.is_loopback()) {
-        let at = settings.location("http.listener").into();
-        problems.add(ListenerError::ExposedHttp { address: address.to_string(), at }.into());
+        let at = settings.location("http.listener");
+        problems.add(ConfigError(format!(
+            "http.listener would expose {address} to the network without both TLS and authentication ({at}); use a \
+             loopback address, set http.security.listener.name to a listener that has both, or override this check \
+             with --insecure (allow.insecure.listeners=true)"
+        )));
     }
 }
 
@@ -541,14 +528,9 @@ fn node_id(settings: &Settings) -> Result<Option<i32>, ConfigError> {
     let broker = settings.setting("broker.id");
     let broker_id = settings.int("broker.id");
     match (node, broker) {
-        (Some(node), Some(broker)) if broker_id >= 0 && node.value != broker.value => Err(ConfigError::Conflict {
-            key: "node.id".to_owned(),
-            value: node.text.clone(),
-            at: node.at.clone().into(),
-            other: "broker.id".to_owned(),
-            other_value: broker.text.clone(),
-            other_at: broker.at.clone().into(),
-        }),
+        (Some(node), Some(broker)) if broker_id >= 0 && node.value != broker.value => {
+            Err(settings.conflict("node.id", "broker.id"))
+        }
         (None, Some(_)) if broker_id >= 0 => Ok(Some(broker_id)),
         (None, _) => Ok(None),
         (Some(_), _) => Ok(Some(settings.int("node.id"))),
@@ -560,7 +542,7 @@ fn node_id(settings: &Settings) -> Result<Option<i32>, ConfigError> {
 ///
 /// # Errors
 ///
-/// Returns [`ConfigError::InvalidValue`] unless the setting lists exactly one directory.
+/// Returns an error unless the setting lists exactly one directory.
 pub fn data_dir(settings: &Settings) -> Result<PathBuf, ConfigError> {
     let (key, dirs) = match settings.list("log.dirs") {
         Some(dirs) => ("log.dirs", dirs),

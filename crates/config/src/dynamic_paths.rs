@@ -19,7 +19,7 @@ const PATH_SUFFIXES: [&str; 5] = [".cmd", ".file", ".location", ".path", ".url"]
 ///
 /// # Errors
 ///
-/// Returns the same [`ConfigError::InvalidValue`] for a missing file as for a forbidden one, so that a client cannot
+/// Returns the same error for a missing file as for a forbidden one, so that a client cannot
 /// probe the file system.
 pub fn check_dynamic_path(
     static_settings: &Settings,
@@ -41,13 +41,10 @@ pub fn check_dynamic_path(
     {
         return Ok(());
     }
-    Err(ConfigError::InvalidValue {
-        key: name.to_owned(),
-        value: value.to_owned(),
-        at: SettingLocation { origin: ConfigOrigin::BrokerDynamic, location: EntryLocation::Unknown }.into(),
-        expected: format!(
-            "the broker's static value, or an existing file that is in one of the directories in {ALLOWED_DIRS} and \
-             not in the data directory"
-        ),
-    })
+    let at = SettingLocation { origin: ConfigOrigin::BrokerDynamic, location: EntryLocation::Unknown };
+    let expected = format!(
+        "the broker's static value, or an existing file that is in one of the directories in {ALLOWED_DIRS} and \
+         not in the data directory"
+    );
+    Err(ConfigError::invalid_value(name, value, &at, &expected))
 }

@@ -1,5 +1,7 @@
 //! Maps environment variables to settings, using the naming convention of the Apache Kafka container image.
 
+use std::collections::BTreeMap;
+
 use crate::layer::{ConfigOrigin, Entry, EntryLocation, Layer};
 
 /// Variable prefixes, lowest precedence first: the Apache Kafka image's, the Bitnami image's and Chronik's.
@@ -65,56 +67,27 @@ pub struct Environment {
 /// precedence. After the prefix, `_` maps to `.`, `__` to `_` and `___` to `-`. Variables for Kafka's launch scripts
 /// are skipped, as are the variables that Kubernetes injects for a service named `kafka` or `chronik`.
 pub fn from_env(variables: impl Iterator<Item = (String, String)>) -> Environment {
-    let mut ranked_entries: Vec<(usize, Entry)> = Vec::new();
-    let mut create_topics = RankedValue::default();
-    let mut cluster_id = RankedValue::default();
-    let mut jaas_file = None;
-    for (name, value) in variables {
-        match name.as_str() {
-            "CHRONIK_CREATE_TOPICS" => create_topics.offer(1, value),
-            "KAFKA_CREATE_TOPICS" => create_topics.offer(0, value),
-            "CLUSTER_ID" => cluster_id.offer(2, value),
-            "KAFKA_CLUSTER_ID" => cluster_id.offer(1, value),
-            "KAFKA_KRAFT_CLUSTER_ID" => cluster_id.offer(0, value),
-            "KAFKA_OPTS" => jaas_file = jaas_file_in(&value),
-            _ => ranked_entries.extend(parse_variable(name, value)),
-        }
-    }
-    ranked_entries.sort_by(|(rank, entry), (other_rank, other)| {
-        (rank, variable_name(entry)).cmp(&(other_rank, variable_name(other)))
-    });
+    let mut variables: BTreeMap<String, String> = variables.collect();
+    // Removes all of `names`, which are not settings, and returns the first value that is not blank.
+    let mut take = |names: &[&str]| {
+        let values: Vec<String> = names.iter().filter_map(|name| variables.remove(*name)).collect();
+        values.iter().map(|value| value.trim()).find(|value| !value.is_empty()).map(str::to_owned)
+    };
+    let create_topics = take(&["CHRONIK_CREATE_TOPICS", "KAFKA_CREATE_TOPICS"]);
+    let cluster_id = take(&["CLUSTER_ID", "KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"]);
+    let jaas_file = take(&["KAFKA_OPTS"]).and_then(|options| jaas_file_in(&options));
+
+    let mut ranked_entries: Vec<_> =
+        variables.into_iter().filter_map(|(name, value)| parse_variable(name, value)).collect();
+    ranked_entries.sort_by_key(|(rank, _)| *rank);
     let entries = ranked_entries.into_iter().map(|(_, entry)| entry).collect();
     let layer = Layer::new(ConfigOrigin::Environment, entries);
-    Environment { layer, create_topics: create_topics.value(), cluster_id: cluster_id.value(), jaas_file }
+    Environment { layer, create_topics, cluster_id, jaas_file }
 }
 
 fn jaas_file_in(options: &str) -> Option<String> {
     let mut options = options.split_whitespace().rev().map(|option| option.trim_matches('"'));
     options.find_map(|option| option.strip_prefix("-Djava.security.auth.login.config=")).map(str::to_owned)
-}
-
-/// The value of an option that several environment variables can set. Holds the precedence and value of the
-/// highest-precedence, non-blank variable seen so far.
-#[derive(Default)]
-struct RankedValue(Option<(u8, String)>);
-
-impl RankedValue {
-    fn offer(&mut self, rank: u8, value: String) {
-        if !value.trim().is_empty() && self.0.as_ref().is_none_or(|(best, _)| rank > *best) {
-            self.0 = Some((rank, value.trim().to_owned()));
-        }
-    }
-
-    fn value(self) -> Option<String> {
-        self.0.map(|(_, value)| value)
-    }
-}
-
-fn variable_name(entry: &Entry) -> &str {
-    match &entry.location {
-        EntryLocation::Variable(name) => name,
-        _ => "",
-    }
 }
 
 fn parse_variable(name: String, value: String) -> Option<(usize, Entry)> {
@@ -143,10 +116,4 @@ fn is_kubernetes_service_variable(rest: &str, value: &str) -> bool {
 /// Replaces `___` with `-` first, then `__` with `_`, and then `_` with `.`.
 fn variable_to_key(rest: &str) -> String {
     rest.to_ascii_lowercase().replace("___", "-").replace("__", "\0").replace('_', ".").replace('\0', "_")
-}
-
-/// Returns the environment variable that sets `key`, for example `KAFKA_LOG_RETENTION_MS` for `log.retention.ms`.
-pub fn env_variable_name(key: &str) -> String {
-    let rest = key.replace('_', "__").replace('-', "___").replace('.', "_");
-    format!("KAFKA_{}", rest.to_ascii_uppercase())
 }

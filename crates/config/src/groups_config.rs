@@ -1,7 +1,7 @@
 //! The typed configuration of the group coordinator.
 
 use crate::error::ConfigError;
-use crate::settings::{Settings, get_u64, get_usize};
+use crate::settings::Settings;
 
 /// Group coordinator settings, for both the classic and the consumer group protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,10 +86,10 @@ impl GroupsConfig {
             initial_rebalance_delay_ms: settings.int("group.initial.rebalance.delay.ms").max(0),
             min_session_timeout_ms: settings.int("group.min.session.timeout.ms"),
             max_session_timeout_ms: settings.int("group.max.session.timeout.ms"),
-            max_size: get_usize(settings, "group.max.size"),
-            members_budget_bytes: get_u64(settings, "group.members.max.bytes.per.principal"),
-            offsets_budget_bytes: get_u64(settings, "group.offsets.max.bytes.per.principal"),
-            max_write_bytes: get_usize(settings, "message.max.bytes"),
+            max_size: settings.number("group.max.size"),
+            members_budget_bytes: settings.number("group.members.max.bytes.per.principal"),
+            offsets_budget_bytes: settings.number("group.offsets.max.bytes.per.principal"),
+            max_write_bytes: settings.number("message.max.bytes"),
             commit_acks: match settings.text("offset.commit.acks").as_deref() {
                 Some("leader") => CommitAcks::Leader,
                 Some("none") => CommitAcks::None,
@@ -97,7 +97,7 @@ impl GroupsConfig {
             },
             offset_metadata_max_bytes: settings.int("offset.metadata.max.bytes").max(0) as usize,
             offsets_retention_minutes: settings.int("offsets.retention.minutes"),
-            offsets_retention_check_interval_ms: get_u64(settings, "offsets.retention.check.interval.ms"),
+            offsets_retention_check_interval_ms: settings.number("offsets.retention.check.interval.ms"),
             consumer: ConsumerGroupsConfig::resolve(settings)?,
         })
     }
@@ -105,35 +105,20 @@ impl GroupsConfig {
 
 impl ConsumerGroupsConfig {
     pub(crate) fn resolve(settings: &Settings) -> Result<ConsumerGroupsConfig, ConfigError> {
-        let session_timeout_ms = bounded_int(
-            settings,
-            "group.consumer.session.timeout.ms",
-            "group.consumer.min.session.timeout.ms",
-            "group.consumer.max.session.timeout.ms",
-        )?;
-        let heartbeat_interval_ms = bounded_int(
-            settings,
-            "group.consumer.heartbeat.interval.ms",
-            "group.consumer.min.heartbeat.interval.ms",
-            "group.consumer.max.heartbeat.interval.ms",
-        )?;
-        let assignment_interval_ms = bounded_int(
-            settings,
-            "group.consumer.assignment.interval.ms",
-            "group.consumer.min.assignment.interval.ms",
-            "group.consumer.max.assignment.interval.ms",
-        )?;
+        let session_timeout_ms = bounded_int(settings, "session.timeout.ms")?;
+        let heartbeat_interval_ms = bounded_int(settings, "heartbeat.interval.ms")?;
+        let assignment_interval_ms = bounded_int(settings, "assignment.interval.ms")?;
         if heartbeat_interval_ms >= session_timeout_ms {
             let interval = "group.consumer.heartbeat.interval.ms";
             let timeout = "group.consumer.session.timeout.ms";
-            return Err(conflict_error(settings, interval, timeout));
+            return Err(settings.conflict(interval, timeout));
         }
         Ok(ConsumerGroupsConfig {
             session_timeout_ms,
             heartbeat_interval_ms,
             assignment_interval_ms,
             regex_refresh_interval_ms: settings.int("group.consumer.regex.refresh.interval.ms"),
-            max_size: get_usize(settings, "group.consumer.max.size"),
+            max_size: settings.number("group.consumer.max.size"),
             assignors: assignors(settings)?,
             migration_policy: migration_policy(settings),
         })
@@ -143,12 +128,7 @@ impl ConsumerGroupsConfig {
 fn assignors(settings: &Settings) -> Result<Vec<String>, ConfigError> {
     let names = settings.list(ASSIGNORS_KEY).unwrap_or_default();
     if names.is_empty() || names.iter().any(|name| !ASSIGNORS.contains(&name.as_str())) {
-        return Err(ConfigError::InvalidValue {
-            key: ASSIGNORS_KEY.to_owned(),
-            value: names.join(","),
-            at: Box::new(settings.location(ASSIGNORS_KEY)),
-            expected: "'uniform', 'range' or both".to_owned(),
-        });
+        return Err(settings.invalid_value(ASSIGNORS_KEY, "'uniform', 'range' or both"));
     }
     Ok(names)
 }
@@ -163,31 +143,12 @@ fn migration_policy(settings: &Settings) -> MigrationPolicy {
     }
 }
 
-/// Returns the value of `key`, or a conflict error if it is outside the range given by the settings `min_key` and
-/// `max_key`.
-fn bounded_int(
-    settings: &Settings,
-    key: &'static str,
-    min_key: &'static str,
-    max_key: &'static str,
-) -> Result<i32, ConfigError> {
-    let value = settings.int(key);
-    if value < settings.int(min_key) {
-        return Err(conflict_error(settings, key, min_key));
-    }
-    if value > settings.int(max_key) {
-        return Err(conflict_error(settings, key, max_key));
-    }
-    Ok(value)
-}
-
-fn conflict_error(settings: &Settings, key: &'static str, other: &'static str) -> ConfigError {
-    ConfigError::Conflict {
-        key: key.to_owned(),
-        value: settings.int(key).to_string(),
-        at: Box::new(settings.location(key)),
-        other: other.to_owned(),
-        other_value: settings.int(other).to_string(),
-        other_at: Box::new(settings.location(other)),
+/// Returns `group.consumer.NAME`, which must be between `group.consumer.min.NAME` and `group.consumer.max.NAME`.
+fn bounded_int(settings: &Settings, name: &str) -> Result<i32, ConfigError> {
+    let [key, min_key, max_key] = ["", "min.", "max."].map(|bound| format!("group.consumer.{bound}{name}"));
+    match settings.int(&key) {
+        value if value < settings.int(&min_key) => Err(settings.conflict(&key, &min_key)),
+        value if value > settings.int(&max_key) => Err(settings.conflict(&key, &max_key)),
+        value => Ok(value),
     }
 }

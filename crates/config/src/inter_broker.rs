@@ -3,7 +3,7 @@
 
 use chronik_security::sasl::Mechanism;
 
-use crate::error::{ConfigError, ListenerError};
+use crate::error::ConfigError;
 use crate::layer::ConfigOrigin;
 use crate::listener::{self, Listener, SecurityProtocol};
 use crate::listener_settings::ListenerSettings;
@@ -63,7 +63,12 @@ pub(crate) fn resolve(
     let node_listener = |index: Option<usize>, config: Listener| {
         let login = node_credentials(settings, &config)?;
         if has_peers && login.is_none() && config.sasl.is_some() {
-            return Err(ListenerError::NoNodeCredentials { listener: config.name }.into());
+            return Err(ConfigError(format!(
+                "this node has no credentials to authenticate to other nodes on SASL listener {}; add a SCRAM or PLAIN \
+                 username and password to listener.name.{}.sasl.jaas.config, and use the same credentials on all nodes",
+                config.name,
+                config.name.to_ascii_lowercase()
+            )));
         }
         Ok::<_, ConfigError>(NodeListener { index, config, login })
     };
@@ -113,7 +118,7 @@ fn inter_broker_listener_index(settings: &Settings, listeners: &[Listener]) -> R
         Some(index) => Ok(index),
         // `security.inter.broker.protocol` is not set, so any non-controller listener can carry inter-broker traffic.
         None if settings.location(PROTOCOL).origin == ConfigOrigin::Default => Ok(find(&|_| true).unwrap_or(0)),
-        None => Err(ConfigError::UnsupportedSecurity(vec![(PROTOCOL.to_owned(), settings.location(PROTOCOL))])),
+        None => Err(ConfigError::unsupported_security(&[(PROTOCOL.to_owned(), settings.location(PROTOCOL))])),
     }
 }
 

@@ -110,28 +110,6 @@ impl UpdateMode {
     }
 }
 
-/// The importance of a setting to operators, using the levels of Kafka's documentation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Importance {
-    /// Most operators should review the setting.
-    High,
-    /// Some deployments need to change the setting.
-    Medium,
-    /// The setting rarely needs to change.
-    Low,
-}
-
-impl Importance {
-    /// Returns the level's name as shown in the configuration reference.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Importance::High => "high",
-            Importance::Medium => "medium",
-            Importance::Low => "low",
-        }
-    }
-}
-
 /// The degree to which Chronik supports a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SupportStatus {
@@ -168,8 +146,6 @@ pub struct Key {
     pub update_mode: UpdateMode,
     /// The broker settings that supply the value if this setting is not set, highest precedence first.
     pub synonyms: &'static [&'static str],
-    /// Importance shown in the configuration reference.
-    pub importance: Importance,
     /// Whether Chronik implements, ignores or rejects the setting.
     pub status: SupportStatus,
     /// The description for DescribeConfigs and the configuration reference: one paragraph, with backticks around names
@@ -195,10 +171,6 @@ impl Key {
 
     pub(crate) const fn is(self, status: SupportStatus) -> Key {
         Key { status, ..self }
-    }
-
-    pub(crate) const fn with_importance(self, importance: Importance) -> Key {
-        Key { importance, ..self }
     }
 
     pub(crate) const fn falls_back_to(self, synonyms: &'static [&'static str]) -> Key {

@@ -69,14 +69,14 @@ pub use describe::{
     describe_cluster_defaults, describe_group, describe_topic,
 };
 pub use dynamic_paths::check_dynamic_path;
-pub use environment::{Environment, env_variable_name, from_env};
-pub use error::{ConfigError, DynamicConfigError, ListenerError, ResourceConfigError, TopicConfigError, Warning};
+pub use environment::{Environment, from_env};
+pub use error::{ConfigError, DynamicConfigError, ResourceConfigError, TopicConfigError, Warning};
 pub use groups_config::{CommitAcks, ConsumerGroupsConfig, GroupsConfig, MigrationPolicy};
 pub use host_port::HostPort;
 pub use initial_topics::{InitialTopic, parse_initial_topics};
 pub use inter_broker::{InterBrokerConfig, NodeCredentials, NodeListener};
 pub use jaas::{LoginModule, parse_jaas_file};
-pub use key::{ConfigType, Importance, Key, Scope, SupportStatus, UpdateMode, Validator};
+pub use key::{ConfigType, Key, Scope, SupportStatus, UpdateMode, Validator};
 pub use layer::{ConfigOrigin, Entry, EntryLocation, Layer, SettingLocation};
 pub use listener::{Listener, SecurityProtocol};
 pub use lists::{append_to_list, subtract_from_list};
@@ -92,6 +92,7 @@ pub use settings::{Setting, Settings, validate_dynamic};
 pub use suggestion::closest_match;
 pub use tls::{CIPHER_SUITES, ClientAuth, Store, StoreConfigError, StoreContent, TlsConfig, TlsVersions};
 pub use topic_config::{
-    CleanupPolicy, CompressionType, TimestampType, TopicConfig, validate_topic_config, validate_topic_overrides,
+    CleanupPolicy, CompressionType, TimestampType, TopicConfig, WriteState, validate_topic_config,
+    validate_topic_overrides,
 };
 pub use value::{ParseValueError, Password, Value, valid_values};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::error::{ConfigError, ListenerError};
+use crate::error::ConfigError;
 use crate::host_port::HostPort;
 use crate::layer::{ConfigOrigin, SettingLocation};
 use crate::listener_settings::ListenerSettings;
@@ -87,7 +87,7 @@ pub struct Listener {
 /// missing or unsupported, if an advertised listener is invalid, or if the listeners do not suit `roles`.
 pub(crate) fn resolve(settings: &Settings, roles: Roles) -> Result<Vec<Listener>, ConfigError> {
     let key = listeners_key(settings);
-    let at = Box::new(settings.location(key));
+    let at = settings.location(key);
     let advertised = parse_advertised(settings)?;
     let addresses = match key {
         "listeners" => parse_list(settings, key, HostPort::parse)?,
@@ -100,10 +100,7 @@ pub(crate) fn resolve(settings: &Settings, roles: Roles) -> Result<Vec<Listener>
     let mut listeners = Vec::new();
     for (name, address) in addresses {
         let controller = controllers.contains(&name);
-        let security_protocol = protocols.protocol_for(&name, controller).ok_or_else(|| {
-            let at = at.clone();
-            ListenerError::NoProtocol { name: name.clone(), at }
-        })?;
+        let security_protocol = protocols.protocol_for(&name, controller, &at)?;
         let listener_settings = ListenerSettings::new(settings, &name);
         let sasl = security_protocol.has_sasl().then(|| sasl::resolve(&name, &listener_settings)).transpose()?;
         let tls =
@@ -123,17 +120,21 @@ pub(crate) fn resolve(settings: &Settings, roles: Roles) -> Result<Vec<Listener>
         });
     }
     if let Some((name, _)) = advertised.pop_first() {
-        let at = settings.location("advertised.listeners").into();
-        return Err(ListenerError::AdvertisedUnknown { name, at }.into());
+        let at = settings.location("advertised.listeners");
+        return Err(ConfigError(format!(
+            "advertised.listeners contains listener {name} ({at}), which is not defined in listeners"
+        )));
     }
     let has_client_listener = listeners.iter().any(|listener| !listener.controller);
     match roles {
-        Roles::ControllerOnly if has_client_listener || listeners.is_empty() => {
-            Err(ListenerError::ControllerListenersOnly { at }.into())
-        }
-        Roles::Combined | Roles::BrokerOnly if !has_client_listener => {
-            Err(ListenerError::NoClientListener { at }.into())
-        }
+        Roles::ControllerOnly if has_client_listener || listeners.is_empty() => Err(ConfigError(format!(
+            "a node with process.roles=controller needs a controller listener and must have no other listener ({at}); \
+             set, for example, listeners=CONTROLLER://:9093 and controller.listener.names=CONTROLLER"
+        ))),
+        Roles::Combined | Roles::BrokerOnly if !has_client_listener => Err(ConfigError(format!(
+            "listeners has no listener for clients ({at}); add at least one listener that is not in \
+             controller.listener.names, or set process.roles=controller"
+        ))),
         _ => Ok(listeners),
     }
 }
@@ -151,11 +152,8 @@ fn controller_listener_names(settings: &Settings) -> Vec<String> {
 /// unsupported.
 pub(crate) fn remote_controller_listener(settings: &Settings) -> Result<Option<Listener>, ConfigError> {
     let Some(name) = controller_listener_names(settings).into_iter().next() else { return Ok(None) };
-    let Some(security_protocol) = protocol_map(settings)?.protocol_for(&name, true) else {
-        return Err(
-            ListenerError::NoProtocol { name, at: settings.location("controller.listener.names").into() }.into()
-        );
-    };
+    let at = settings.location("controller.listener.names");
+    let security_protocol = protocol_map(settings)?.protocol_for(&name, true, &at)?;
     let listener_settings = ListenerSettings::new(settings, &name);
     let sasl = security_protocol.has_sasl().then(|| sasl::resolve_client(&listener_settings));
     let tls = security_protocol.has_tls().then(|| tls::resolve(&name, sasl.is_some(), &listener_settings));
@@ -189,13 +187,16 @@ fn derive_bind_address(advertised: &HostPort, settings: &Settings) -> HostPort {
     HostPort { host: host.to_owned(), port: advertised.port }
 }
 
-fn parse_advertised(settings: &Settings) -> Result<Vec<(String, HostPort)>, ListenerError> {
+fn parse_advertised(settings: &Settings) -> Result<Vec<(String, HostPort)>, ConfigError> {
     let list = parse_list(settings, "advertised.listeners", HostPort::parse_verbatim)?;
     match list.iter().find(|(_, address)| address.is_unspecified() || address.port == 0) {
         None => Ok(list),
         Some((_, address)) => {
-            let at = settings.location("advertised.listeners").into();
-            Err(ListenerError::AdvertisedUnroutable { address: address.to_string(), at })
+            let at = settings.location("advertised.listeners");
+            Err(ConfigError(format!(
+                "advertised.listeners: clients cannot connect to {address} ({at}); replace the wildcard address or \
+                 port 0 with the host and port that clients use to reach this broker"
+            )))
         }
     }
 }
@@ -204,15 +205,20 @@ fn parse_list(
     settings: &Settings,
     key: &'static str,
     read: fn(&str) -> Option<HostPort>,
-) -> Result<Vec<(String, HostPort)>, ListenerError> {
-    let at = || Box::new(settings.location(key));
+) -> Result<Vec<(String, HostPort)>, ConfigError> {
+    let at = settings.location(key);
     let mut list: Vec<(String, HostPort)> = Vec::new();
     for text in settings.list(key).unwrap_or_default() {
         let Some((name, address)) = parse_listener(&text, read) else {
-            return Err(ListenerError::Malformed { key, value: text, at: at() });
+            return Err(ConfigError(format!(
+                "{key}: invalid listener '{text}' ({at}); expected NAME://host:port, for example \
+                 PLAINTEXT://127.0.0.1:9092"
+            )));
         };
         if list.iter().any(|(other, _)| *other == name) {
-            return Err(ListenerError::DuplicateName { key, name, at: at() });
+            return Err(ConfigError(format!(
+                "{key}: duplicate listener name {name} ({at}); each listener needs a unique name"
+            )));
         }
         list.push((name, address));
     }
@@ -233,14 +239,17 @@ fn reject_duplicate_ports(
     key: &'static str,
     addresses: &[(String, HostPort)],
     at: &SettingLocation,
-) -> Result<(), ListenerError> {
+) -> Result<(), ConfigError> {
     for (index, (_, address)) in addresses.iter().enumerate() {
         let clash = |other: &HostPort| {
             let has_wildcard = other.is_unspecified() || address.is_unspecified();
             other.port == address.port && address.port != 0 && (other.host == address.host || has_wildcard)
         };
         if addresses[..index].iter().any(|(_, other)| clash(other)) {
-            return Err(ListenerError::DuplicatePort { key, port: address.port, at: Box::new(at.clone()) });
+            return Err(ConfigError(format!(
+                "{key}: duplicate port {} ({at}); each listener needs its own port",
+                address.port
+            )));
         }
     }
     Ok(())
@@ -254,9 +263,19 @@ struct ProtocolMap {
 impl ProtocolMap {
     /// Returns the security protocol of the listener `name`. As in Kafka, a controller listener defaults to PLAINTEXT
     /// if `listener.security.protocol.map` is not set.
-    fn protocol_for(&self, name: &str, controller: bool) -> Option<SecurityProtocol> {
+    fn protocol_for(
+        &self,
+        name: &str,
+        controller: bool,
+        at: &SettingLocation,
+    ) -> Result<SecurityProtocol, ConfigError> {
         let assumed = (controller && !self.is_configured).then_some(SecurityProtocol::Plaintext);
-        self.by_name.get(name).copied().or(assumed)
+        self.by_name.get(name).copied().or(assumed).ok_or_else(|| {
+            ConfigError(format!(
+                "listener {name} has no security protocol ({at}); add '{name}:PLAINTEXT' or another protocol to \
+                 listener.security.protocol.map"
+            ))
+        })
     }
 }
 
@@ -265,7 +284,7 @@ pub(crate) fn has_protocol(settings: &Settings, name: &str) -> bool {
     protocol_map(settings).is_ok_and(|map| map.by_name.contains_key(&name.to_ascii_uppercase()))
 }
 
-fn protocol_map(settings: &Settings) -> Result<ProtocolMap, ListenerError> {
+fn protocol_map(settings: &Settings) -> Result<ProtocolMap, ConfigError> {
     const KEY: &str = "listener.security.protocol.map";
     let text = settings.text(KEY).unwrap_or_default();
     let pair = |pair: &str| {
@@ -273,11 +292,14 @@ fn protocol_map(settings: &Settings) -> Result<ProtocolMap, ListenerError> {
         Some((name.trim().to_ascii_uppercase(), SecurityProtocol::parse(protocol.trim())?))
     };
     let pairs = text.split(',').filter(|part| !part.trim().is_empty()).map(pair);
-    let at = Box::new(settings.location(KEY));
+    let at = settings.location(KEY);
     let is_configured = at.origin != ConfigOrigin::Default;
     match pairs.collect::<Option<BTreeMap<_, _>>>() {
         Some(by_name) => Ok(ProtocolMap { by_name, is_configured }),
-        None => Err(ListenerError::MalformedMap { value: text, at }),
+        None => Err(ConfigError(format!(
+            "listener.security.protocol.map: invalid value '{text}' ({at}); expected NAME:PROTOCOL pairs, with \
+             PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL as the protocol"
+        ))),
     }
 }
 
@@ -289,21 +311,31 @@ impl Listener {
 
     /// Rejects a non-loopback listener that allows unauthenticated clients, or that enables PLAIN or OAUTHBEARER
     /// without TLS.
-    pub(crate) fn reject_if_exposed(&self, settings: &Settings) -> Result<(), ListenerError> {
+    pub(crate) fn reject_if_exposed(&self, settings: &Settings) -> Result<(), ConfigError> {
         if self.address.is_loopback() {
             return Ok(());
         }
         if !self.authenticates() {
             let key = listeners_key(settings);
-            let address = self.address.to_string();
-            return Err(ListenerError::Exposed { key, address, at: settings.location(key).into() });
+            let address = &self.address;
+            let at = settings.location(key);
+            return Err(ConfigError(format!(
+                "{key} would expose {address} to the network without authentication ({at}); use a loopback address, \
+                 SASL, or TLS with ssl.client.auth=required, or override this check with --insecure \
+                 (allow.insecure.listeners=true)"
+            )));
         }
         let mut mechanisms = self.sasl.iter().flat_map(|sasl| sasl.mechanisms.iter().copied());
         match mechanisms.find(|mechanism| self.tls.is_none() && mechanism.hash().is_none()) {
             None => Ok(()),
             Some(mechanism) => {
-                let at = ListenerSettings::new(settings, &self.name).location("sasl.enabled.mechanisms").into();
-                Err(ListenerError::CleartextCredentials { listener: self.name.clone(), mechanism, at })
+                let at = ListenerSettings::new(settings, &self.name).location("sasl.enabled.mechanisms");
+                Err(ConfigError(format!(
+                    "listener {} enables {mechanism} without TLS ({at}), so passwords or tokens would cross the \
+                     network in cleartext; use SASL_SSL, SCRAM-SHA-256 or a loopback address, or override this check \
+                     with --insecure (allow.insecure.listeners=true)",
+                    self.name
+                )))
             }
         }
     }

@@ -51,29 +51,17 @@ impl<'a> ListenerSettings<'a> {
     }
 
     pub(crate) fn list(&self, key: &str) -> Vec<String> {
-        match self.value(key) {
-            Some(Value::List(parts)) => parts,
-            _ => Vec::new(),
-        }
+        self.settings.list(&self.effective_name(key)).unwrap_or_default()
     }
 
     /// Returns the value of an int or long setting. Panics if the value is null or has another type.
     pub(crate) fn long(&self, key: &str) -> i64 {
-        match self.value(key) {
-            Some(Value::Int(value)) => value.into(),
-            Some(Value::Long(value)) => value,
-            other => panic!("setting {key} should be an int or long, found {other:?}"),
-        }
+        self.settings.long(&self.effective_name(key))
     }
 
-    /// Builds a [`ConfigError::InvalidValue`] for the value of `key` that applies to this listener.
+    /// Builds the "invalid value" error for the value of `key` that applies to this listener.
     pub(crate) fn invalid_value(&self, key: &str, expected: &str) -> ConfigError {
-        ConfigError::InvalidValue {
-            key: self.effective_name(key),
-            value: self.value(key).map(|value| value.to_string()).unwrap_or_default(),
-            at: self.location(key).into(),
-            expected: expected.to_owned(),
-        }
+        self.settings.invalid_value(&self.effective_name(key), expected)
     }
 
     /// Returns the value of a password setting, or `None` if it is null or blank.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use chronik_security::oauth::ExpectedClaims;
 
-use crate::error::{ConfigError, ListenerError};
+use crate::error::ConfigError;
 use crate::host_port::HostPort;
 use crate::jaas::LoginModule;
 use crate::listener_settings::ListenerSettings;
@@ -73,7 +73,12 @@ pub(crate) fn resolve(
     settings: &ListenerSettings<'_>,
     module: Option<LoginModule>,
 ) -> Result<OAuthConfig, ConfigError> {
-    let url = settings.text(JWKS_URL_KEY).ok_or_else(|| ListenerError::NoJwksUrl { listener: listener.to_owned() })?;
+    let url = settings.text(JWKS_URL_KEY).ok_or_else(|| {
+        ConfigError(format!(
+            "listener {listener} enables OAUTHBEARER but has no keys to verify tokens, and Chronik does not accept \
+             unsigned tokens; set sasl.oauthbearer.jwks.endpoint.url to the identity provider's JWKS URL"
+        ))
+    })?;
     let jwks = Url::parse(&url).ok_or_else(|| settings.invalid_value(JWKS_URL_KEY, "an https:, http: or file: URL"))?;
     let is_remote_plaintext = matches!(&jwks, Url::Http { has_tls: false, address, .. } if !address.is_loopback());
     if is_remote_plaintext && !settings.is_insecure() {

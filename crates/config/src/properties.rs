@@ -31,7 +31,8 @@ pub enum PropertiesError {
 ///
 /// Returns a [`PropertiesError`] for an invalid Unicode escape or, unlike Java, for an empty key.
 pub fn parse_properties(text: &str) -> Result<Vec<Entry>, PropertiesError> {
-    let mut lines = natural_lines(text.strip_prefix('\u{feff}').unwrap_or(text)).enumerate();
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    let mut lines = text.split("\r\n").flat_map(|part| part.split(['\n', '\r'])).enumerate();
     let mut entries = Vec::new();
     while let Some((at, first)) = lines.next() {
         let first = first.trim_start_matches(is_blank);
@@ -50,20 +51,6 @@ pub fn parse_properties(text: &str) -> Result<Vec<Entry>, PropertiesError> {
         }
     }
     Ok(entries)
-}
-
-fn natural_lines(text: &str) -> impl Iterator<Item = &str> {
-    let mut rest = Some(text);
-    std::iter::from_fn(move || {
-        let text = rest?;
-        let Some(end) = text.find(['\n', '\r']) else {
-            rest = None;
-            return Some(text);
-        };
-        let ending = if text[end..].starts_with("\r\n") { 2 } else { 1 };
-        rest = Some(&text[end + ending..]);
-        Some(&text[..end])
-    })
 }
 
 fn is_blank(c: char) -> bool {

@@ -23,7 +23,7 @@ pub struct QuorumConfig {
 ///
 /// # Errors
 ///
-/// Returns [`ConfigError::InvalidValue`] if an entry in either list is malformed.
+/// Returns an error if an entry in either list is malformed.
 pub(crate) fn resolve(
     settings: &Settings,
     node_id: Option<i32>,
@@ -75,7 +75,14 @@ pub(crate) fn reject_zookeeper(settings: &Settings, listener: &Listener) -> Resu
     let address = listener.advertised.as_ref().unwrap_or(&listener.address);
     let is_wildcard = address.host.is_empty() || address.is_unspecified();
     let address = if is_wildcard { format!("HOST:{}", address.port) } else { address.to_string() };
-    Err(ConfigError::ZooKeeper { at: settings.location(KEY).into(), listener: listener.name.to_string(), address })
+    let at = settings.location(KEY);
+    Err(ConfigError(format!(
+        "zookeeper.connect is set ({at}), but Chronik does not use ZooKeeper, so each broker would form a separate \
+         cluster. Remove it. If the cluster has several brokers, also list the address of every broker's {} listener \
+         on all of them: controller.quorum.bootstrap.servers={address},HOST:PORT,... (environment variable \
+         KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS)",
+        listener.name
+    )))
 }
 
 fn parse_peer_address(text: &str) -> Option<HostPort> {

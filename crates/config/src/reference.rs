@@ -2,8 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::environment::env_variable_name;
-use crate::key::{Key, Scope, SupportStatus};
+use crate::key::{Key, Scope, SupportStatus, Validator};
 use crate::table;
 use crate::value::valid_values;
 
@@ -17,33 +16,11 @@ pub fn reference_markdown() -> String {
         write_section(&mut page, &format!("Broker settings: {}", group.title), &mut group.keys.iter());
     }
     page.push_str(IGNORED_SECTION);
-    write_ignored_table(
-        &mut page,
-        "topic",
-        table::TOPIC_KEYS.iter().filter(|key| key.status == SupportStatus::Ignored),
-    );
-    write_ignored_table(
-        &mut page,
-        "group",
-        table::GROUP_KEYS.iter().filter(|key| key.status == SupportStatus::Ignored),
-    );
-    write_ignored_table(
-        &mut page,
-        "client metrics",
-        table::CLIENT_METRICS_KEYS.iter().filter(|key| key.status == SupportStatus::Ignored),
-    );
-    write_ignored_table(&mut page, "broker", table::broker_keys().filter(|key| key.status == SupportStatus::Ignored));
+    write_names(&mut page, SupportStatus::Ignored);
     page.push_str(UNSUPPORTED_SECURITY_SECTION);
-    for key in table::broker_keys().filter(|key| key.status == SupportStatus::UnsupportedSecurity) {
-        write_row(&mut page, key);
-    }
+    write_names(&mut page, SupportStatus::UnsupportedSecurity);
     page.push_str(REMOVED_SECTION);
-    let removed =
-        table::TOPIC_KEYS.iter().chain(table::broker_keys()).filter(|key| key.status == SupportStatus::Removed);
-    for key in removed {
-        let scope = if key.scope == Scope::Topic { "topic" } else { "broker" };
-        writeln!(page, "- `{}` ({scope})", key.name).expect("writing to a String cannot fail");
-    }
+    write_names(&mut page, SupportStatus::Removed);
     page
 }
 
@@ -53,7 +30,11 @@ const INTRODUCTION: &str =
 # Configuration
 
 Chronik uses the same setting names as Apache Kafka. The defaults are also the same, unless a description says
-otherwise. Settings marked **Chronik only** do not exist in Kafka.
+otherwise. Settings marked **Chronik only** do not exist in Kafka. A `short`, an `int` and a `long` are signed integers
+of 16, 32 and 64 bits, and a `list` is comma-separated.
+
+Topic and group settings can be changed without a restart. If one is not set, it inherits the value of the broker
+setting that its entry names.
 
 ## Configure a broker
 
@@ -118,17 +99,13 @@ class whose behavior Chronik implements.
 
 For the same reason, the broker refuses to start if a setting such as `sasl.jaas.config` or `ssl.client.auth` is set
 but no listener uses it.
-
-| Setting | Type | Default | Meaning in Kafka |
-|---|---|---|---|
 ";
 
 const REMOVED_SECTION: &str = "
 ## Settings removed from Kafka
 
-These settings existed in earlier Kafka versions. Chronik accepts any value, ignores it and logs a warning. The exception is
-`zookeeper.connect`, which is rejected unless a `controller.quorum.*` setting lists the nodes.
-
+These settings existed in earlier Kafka versions. Chronik accepts any value, ignores it and logs a warning. The
+exception is `zookeeper.connect`, which is rejected unless a `controller.quorum.*` setting lists the nodes.
 ";
 
 fn write_section(page: &mut String, title: &str, keys: &mut dyn Iterator<Item = &Key>) {
@@ -145,23 +122,22 @@ fn write_section(page: &mut String, title: &str, keys: &mut dyn Iterator<Item = 
 fn write_setting(page: &mut String, key: &Key) -> std::fmt::Result {
     let marker = if key.status == SupportStatus::Extension { "**Chronik only.** " } else { "" };
     writeln!(page, "\n### `{}`\n\n{marker}{}\n", key.name, key.doc)?;
-    writeln!(page, "- Type: {}", key.config_type.as_str())?;
-    writeln!(page, "- Default: {}", default_text(key))?;
-    writeln!(page, "- Valid values: {}", valid_values(key))?;
+    write!(page, "Type: {}", key.config_type.as_str())?;
+    match key.validator {
+        Validator::Any => {}
+        Validator::AtLeast(low) => write!(page, " (at least {low})")?,
+        Validator::Between(low, high) => write!(page, " ({low} to {high})")?,
+        Validator::Distinct => page.push_str(" (no empty elements)"),
+        _ => write!(page, " ({})", valid_values(key))?,
+    }
+    write!(page, ". Default: {}.", default_text(key))?;
     if !key.synonyms.is_empty() {
-        let names: Vec<String> = key.synonyms.iter().map(|name| format!("`{name}`")).collect();
-        writeln!(page, "- If not set, inherits from the broker setting {}", names.join(", then "))?;
+        write!(page, " Inherits from `{}`.", key.synonyms.join("`, then `"))?;
     }
     if key.scope == Scope::Broker {
-        writeln!(
-            page,
-            "- Update mode: {}\n- Importance: {}\n- Environment variable: `{}`",
-            key.update_mode.as_str(),
-            key.importance.as_str(),
-            env_variable_name(key.name)
-        )?;
+        write!(page, " Update mode: {}.", key.update_mode.as_str())?;
     }
-    Ok(())
+    writeln!(page)
 }
 
 fn default_text(key: &Key) -> String {
@@ -172,19 +148,20 @@ fn default_text(key: &Key) -> String {
     }
 }
 
-fn write_ignored_table<'a>(page: &mut String, scope: &str, keys: impl Iterator<Item = &'a Key>) {
-    let header = format!(
-        "\n### Ignored {scope} settings\n\n| Setting | Type | Default | Meaning in Kafka |\n|---|---|---|---|\n"
-    );
-    page.push_str(&header);
-    keys.for_each(|key| write_row(page, key));
-}
-
-fn write_row(page: &mut String, key: &Key) {
-    let config_type = key.config_type.as_str();
-    let default = default_text(key);
-    let doc = key.doc.replace('|', "\\|");
-    writeln!(page, "| `{}` | {config_type} | {default} | {doc} |", key.name).expect("writing to a String cannot fail");
+/// Lists the names of the settings that have `status`, in one paragraph for each scope or section.
+fn write_names(page: &mut String, status: SupportStatus) {
+    let mut write_paragraph = |title: &str, keys: &[Key]| {
+        let names: Vec<&str> = keys.iter().filter(|key| key.status == status).map(|key| key.name).collect();
+        if !names.is_empty() {
+            writeln!(page, "\n**{title}:**\n`{}`", names.join("`,\n`")).expect("writing to a String cannot fail");
+        }
+    };
+    write_paragraph("Topic", table::TOPIC_KEYS);
+    write_paragraph("Group", table::GROUP_KEYS);
+    write_paragraph("Client metrics", table::CLIENT_METRICS_KEYS);
+    for section in table::BROKER_SECTIONS {
+        write_paragraph(&format!("Broker ({})", section.title.to_lowercase()), section.keys);
+    }
 }
 
 #[cfg(test)]

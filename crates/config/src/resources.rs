@@ -4,59 +4,13 @@ use std::collections::BTreeMap;
 
 use regex_syntax::ast::parse::Parser;
 
-use crate::error::ResourceConfigError;
+use crate::error::ResourceConfigError::{self, InvalidConfig, InvalidRequest};
 use crate::groups_config::ConsumerGroupsConfig;
 use crate::key::Key;
 use crate::settings::Settings;
 use crate::table;
 use crate::topic_config::inherited_value;
 use crate::value::Value;
-
-/// Group settings, each with the broker settings that give its minimum and maximum. An empty name means no bound.
-const BOUNDS: [(&str, &str, &str); 14] = [
-    (
-        "consumer.assignment.interval.ms",
-        "group.consumer.min.assignment.interval.ms",
-        "group.consumer.max.assignment.interval.ms",
-    ),
-    (
-        "consumer.heartbeat.interval.ms",
-        "group.consumer.min.heartbeat.interval.ms",
-        "group.consumer.max.heartbeat.interval.ms",
-    ),
-    ("consumer.session.timeout.ms", "group.consumer.min.session.timeout.ms", "group.consumer.max.session.timeout.ms"),
-    (
-        "share.assignment.interval.ms",
-        "group.share.min.assignment.interval.ms",
-        "group.share.max.assignment.interval.ms",
-    ),
-    ("share.delivery.count.limit", "group.share.min.delivery.count.limit", "group.share.max.delivery.count.limit"),
-    ("share.heartbeat.interval.ms", "group.share.min.heartbeat.interval.ms", "group.share.max.heartbeat.interval.ms"),
-    (
-        "share.partition.max.record.locks",
-        "group.share.min.partition.max.record.locks",
-        "group.share.max.partition.max.record.locks",
-    ),
-    (
-        "share.record.lock.duration.ms",
-        "group.share.min.record.lock.duration.ms",
-        "group.share.max.record.lock.duration.ms",
-    ),
-    ("share.session.timeout.ms", "group.share.min.session.timeout.ms", "group.share.max.session.timeout.ms"),
-    (
-        "streams.assignment.interval.ms",
-        "group.streams.min.assignment.interval.ms",
-        "group.streams.max.assignment.interval.ms",
-    ),
-    (
-        "streams.heartbeat.interval.ms",
-        "group.streams.min.heartbeat.interval.ms",
-        "group.streams.max.heartbeat.interval.ms",
-    ),
-    ("streams.initial.rebalance.delay.ms", "", ""),
-    ("streams.num.standby.replicas", "", "group.streams.max.standby.replicas"),
-    ("streams.session.timeout.ms", "group.streams.min.session.timeout.ms", "group.streams.max.session.timeout.ms"),
-];
 
 /// Pairs of a session timeout setting and the heartbeat interval setting that it must exceed.
 const SESSION_HEARTBEAT_PAIRS: [(&str, &str); 3] = [
@@ -88,41 +42,43 @@ pub fn validate_group_overrides<'a>(
 ) -> Result<(), ResourceConfigError> {
     let overrides: BTreeMap<&str, &str> = overrides.collect();
     for (name, value) in &overrides {
-        let row = table::group_key(name).ok_or_else(|| ResourceConfigError::UnknownGroupKey((*name).to_owned()))?;
+        let row = table::group_key(name).ok_or_else(|| InvalidConfig(format!("Unknown group config name: {name}")))?;
         parse_value(row, value)?;
     }
-    for (key, min_key, max_key) in BOUNDS {
-        if !overrides.contains_key(key) {
-            continue;
-        }
+    for key in overrides.keys() {
         let value = group_int(broker, &overrides, key);
-        if !min_key.is_empty() && value < broker.int(min_key) {
-            return Err(ResourceConfigError::BelowMinimum { key, than: min_key });
+        if let Some(min_key) = bound_key(key, "min").filter(|min_key| value < broker.int(min_key)) {
+            return Err(InvalidConfig(format!("{key} must be greater than or equal to {min_key}")));
         }
-        if !max_key.is_empty() && value > broker.int(max_key) {
-            return Err(ResourceConfigError::AboveMaximum { key, than: max_key });
+        if let Some(max_key) = bound_key(key, "max").filter(|max_key| value > broker.int(max_key)) {
+            return Err(InvalidConfig(format!("{key} must be less than or equal to {max_key}")));
         }
     }
     for (session, heartbeat) in SESSION_HEARTBEAT_PAIRS {
         let is_overridden = overrides.contains_key(session) || overrides.contains_key(heartbeat);
         if is_overridden && group_int(broker, &overrides, session) <= group_int(broker, &overrides, heartbeat) {
-            return Err(ResourceConfigError::SessionTimeoutTooShort { key: session, than: heartbeat });
+            return Err(InvalidConfig(format!("{session} must be greater than {heartbeat}")));
         }
     }
     Ok(())
 }
 
+/// Returns the broker setting that is the `min` or `max` of the group setting `key`, if there is one. For example,
+/// the `max` of `streams.num.standby.replicas` is `group.streams.max.standby.replicas`.
+fn bound_key(key: &str, bound: &str) -> Option<&'static str> {
+    let (protocol, name) = key.split_once('.')?;
+    table::broker_key(&format!("group.{protocol}.{bound}.{}", name.trim_start_matches("num."))).map(|row| row.name)
+}
+
 fn parse_value(row: &Key, value: &str) -> Result<Value, ResourceConfigError> {
-    row.parse(value).map_err(|error| ResourceConfigError::InvalidValue {
-        key: row.name,
-        value: value.to_owned(),
-        expected: error.0,
+    row.parse(value).map_err(|error| {
+        InvalidConfig(format!("Invalid value {value} for configuration {}: expected {error}", row.name))
     })
 }
 
 /// Returns a group's value of the integer setting `name`: its override, or else the value inherited from the broker.
 /// Returns 0 if `name` is not an integer group setting.
-fn group_int(broker: &Settings, overrides: &BTreeMap<&str, &str>, name: &'static str) -> i32 {
+fn group_int(broker: &Settings, overrides: &BTreeMap<&str, &str>, name: &str) -> i32 {
     let Some(row) = table::group_key(name) else { return 0 };
     let override_value = overrides.get(name).and_then(|text| row.parse(text).ok());
     match override_value.or_else(|| inherited_value(broker, row)) {
@@ -161,10 +117,12 @@ pub fn validate_client_metrics<'a>(
 ) -> Result<(), ResourceConfigError> {
     for (name, value) in overrides {
         let row = table::client_metrics_key(name)
-            .ok_or_else(|| ResourceConfigError::UnknownClientMetricsKey(name.to_owned()))?;
+            .ok_or_else(|| InvalidRequest(format!("Unknown client metrics configuration: {name}")))?;
         match (name, parse_value(row, value)?) {
             ("interval.ms", Value::Int(interval)) if !(100..=3_600_000).contains(&interval) => {
-                return Err(ResourceConfigError::InvalidInterval(interval));
+                return Err(InvalidRequest(format!(
+                    "Invalid value {interval} for interval.ms, interval must be between 100 and 3600000 (1 hour)"
+                )));
             }
             ("match", Value::List(patterns)) => check_patterns(&patterns)?,
             _ => {}
@@ -180,7 +138,7 @@ fn check_patterns(patterns: &[String]) -> Result<(), ResourceConfigError> {
             CLIENT_ATTRIBUTES.contains(&name.trim()) && Parser::new().parse(expression.trim()).is_ok()
         });
         if valid.is_none() {
-            return Err(ResourceConfigError::InvalidPattern(pattern.clone()));
+            return Err(InvalidConfig(format!("Illegal client matching pattern: {pattern}")));
         }
     }
     Ok(())

@@ -5,7 +5,7 @@ use crate::settings::Settings;
 
 pub(crate) const KEY: &str = "process.roles";
 
-/// The roles of a node (decision 0056).
+/// The roles of a node (`docs/decisions/quorum.md`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Roles {
     /// `broker,controller`: the node serves clients and can vote in the metadata quorum.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use chronik_security::sasl::Mechanism;
 
-use crate::error::{ConfigError, ListenerError};
+use crate::error::ConfigError;
 use crate::jaas::LoginModule;
 use crate::listener_settings::ListenerSettings;
 use crate::oauth::{self, OAuthConfig};
@@ -68,18 +68,22 @@ pub(crate) fn delegation_tokens(settings: &Settings) -> Option<DelegationTokenCo
 /// Returns an error if no mechanism is enabled, if a mechanism is unsupported or lacks its settings (users for PLAIN, a
 /// JWKS URL for OAUTHBEARER), or if the JAAS or OAuth settings are invalid.
 pub(crate) fn resolve(listener: &str, settings: &ListenerSettings<'_>) -> Result<SaslConfig, ConfigError> {
-    let at = Box::new(settings.location(MECHANISMS_KEY));
+    let at = settings.location(MECHANISMS_KEY);
     let mut mechanisms = Vec::new();
     for name in settings.list(MECHANISMS_KEY) {
-        let mechanism = Mechanism::parse(&name).ok_or_else(|| ListenerError::UnsupportedMechanism {
-            listener: listener.to_owned(),
-            mechanism: name,
-            at: at.clone(),
+        let mechanism = Mechanism::parse(&name).ok_or_else(|| {
+            ConfigError(format!(
+                "listener {listener} enables unsupported SASL mechanism {name} ({at}); set sasl.enabled.mechanisms to \
+                 one or more of SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER"
+            ))
         })?;
         mechanisms.push(mechanism);
     }
     if mechanisms.is_empty() {
-        return Err(ListenerError::NoMechanism { listener: listener.to_owned(), at }.into());
+        return Err(ConfigError(format!(
+            "listener {listener} uses SASL but enables no mechanism ({at}); set sasl.enabled.mechanisms, for example \
+             to SCRAM-SHA-256"
+        )));
     }
     let passwords = match mechanisms.contains(&Mechanism::Plain) {
         true => passwords(listener, settings)?,
@@ -149,7 +153,11 @@ fn passwords(listener: &str, settings: &ListenerSettings<'_>) -> Result<BTreeMap
     let users = options.into_iter().filter_map(parse_user).filter(|(_, password)| !password.is_empty());
     let passwords: BTreeMap<_, _> = users.map(|(user, password)| (user, Password::new(password))).collect();
     if passwords.is_empty() {
-        return Err(ListenerError::NoPasswords { listener: listener.to_owned() }.into());
+        return Err(ConfigError(format!(
+            "listener {listener} enables SASL/PLAIN but defines no users; add options such as user_alice=\"secret\" to \
+             listener.name.{}.plain.sasl.jaas.config",
+            listener.to_ascii_lowercase()
+        )));
     }
     Ok(passwords)
 }

@@ -42,7 +42,7 @@ pub(crate) fn reject_unsupported(settings: &Settings, listeners: &[Listener], ro
         (is_unused && is_customized(key, &setting.value)) || is_unsupported(key, &setting.value)
     });
     let rejected: Vec<_> = ineffective.map(|(name, setting)| (name.to_owned(), setting.at.clone())).collect();
-    if rejected.is_empty() { Ok(()) } else { Err(ConfigError::UnsupportedSecurity(rejected)) }
+    if rejected.is_empty() { Ok(()) } else { Err(ConfigError::unsupported_security(&rejected)) }
 }
 
 /// A security setting that has no effect, in Chronik or in Kafka, because a setting that it depends on is missing.

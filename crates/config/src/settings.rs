@@ -60,11 +60,8 @@ impl Settings {
                     warnings.extend(problems.check(unknown::check(&entry.key, &entry.value, at)));
                     continue;
                 };
-                let value = key.parse(&entry.value).map_err(|error| ConfigError::InvalidValue {
-                    key: entry.key.clone(),
-                    value: display_text(key, &entry.value),
-                    at: Box::new(at.clone()),
-                    expected: error.0,
+                let value = key.parse(&entry.value).map_err(|error| {
+                    ConfigError::invalid_value(&entry.key, &display_text(key, &entry.value), &at, &error.0)
                 });
                 let Some(value) = problems.check(value) else { continue };
                 settings.put(&entry.key, Setting { value, text: display_text(key, &entry.value), at });
@@ -171,17 +168,19 @@ impl Settings {
         self.configured.iter().filter_map(|(name, settings)| Some((name.as_str(), settings.last()?)))
     }
 
-    /// Builds a [`ConfigError::InvalidValue`] for the effective value of `name`.
-    pub(crate) fn invalid_value(&self, name: &'static str, expected: &str) -> ConfigError {
-        ConfigError::InvalidValue {
-            key: name.to_owned(),
-            value: self.value(name).map(|value| value.to_string()).unwrap_or_default(),
-            at: self.location(name).into(),
-            expected: expected.to_owned(),
-        }
+    /// Builds the "invalid value" error for the effective value of `name`.
+    pub(crate) fn invalid_value(&self, name: &str, expected: &str) -> ConfigError {
+        let value = self.value(name).map(|value| value.to_string()).unwrap_or_default();
+        ConfigError::invalid_value(name, &value, &self.location(name), expected)
     }
 
-    pub(crate) fn bool(&self, name: &'static str) -> bool {
+    /// Returns the error for two integer settings that have incompatible values.
+    pub(crate) fn conflict(&self, name: &str, other: &str) -> ConfigError {
+        let describe = |name: &str| format!("{name}={} ({})", self.int(name), self.location(name));
+        ConfigError(format!("conflicting settings: {} and {}", describe(name), describe(other)))
+    }
+
+    pub(crate) fn bool(&self, name: &str) -> bool {
         match self.value(name) {
             Some(Value::Boolean(value)) => value,
             other => type_mismatch(name, "a boolean", &other),
@@ -189,25 +188,33 @@ impl Settings {
     }
 
     /// Returns the value of a short, int or long setting. Panics if the value is null or has another type.
-    pub(crate) fn long(&self, name: &'static str) -> i64 {
+    pub(crate) fn long(&self, name: &str) -> i64 {
         match self.value(name) {
             Some(Value::Int(value)) => value.into(),
-            Some(Value::Short(value)) => value.into(),
             Some(Value::Long(value)) => value,
             other => type_mismatch(name, "an integer", &other),
         }
     }
 
     /// Returns the value of a short or int setting. Panics if the value is null or has another type.
-    pub(crate) fn int(&self, name: &'static str) -> i32 {
+    pub(crate) fn int(&self, name: &str) -> i32 {
         match self.value(name) {
             Some(Value::Int(value)) => value,
-            Some(Value::Short(value)) => value.into(),
             other => type_mismatch(name, "an int", &other),
         }
     }
 
-    pub(crate) fn text(&self, name: &'static str) -> Option<String> {
+    /// Returns an integer setting whose validator keeps it within the range of `T`.
+    pub(crate) fn number<T: TryFrom<i64, Error: std::fmt::Debug>>(&self, name: &str) -> T {
+        T::try_from(self.long(name)).expect("the setting's validator should reject values out of range")
+    }
+
+    /// Like [`Self::number`], but returns `None` instead of the default.
+    pub(crate) fn number_if_set<T: TryFrom<i64, Error: std::fmt::Debug>>(&self, name: &str) -> Option<T> {
+        self.setting(name).map(|_| self.number(name))
+    }
+
+    pub(crate) fn text(&self, name: &str) -> Option<String> {
         match self.value(name) {
             None => None,
             Some(Value::Text(value)) => Some(value),
@@ -215,7 +222,7 @@ impl Settings {
         }
     }
 
-    pub(crate) fn list(&self, name: &'static str) -> Option<Vec<String>> {
+    pub(crate) fn list(&self, name: &str) -> Option<Vec<String>> {
         match self.value(name) {
             None => None,
             Some(Value::List(value)) => Some(value),
@@ -270,12 +277,4 @@ pub fn validate_dynamic(key: &str, value: &str, for_all_brokers: bool) -> Result
         return Err(DynamicConfigError::UnsupportedSecurity { key: key.to_owned() });
     }
     Ok(())
-}
-
-pub(crate) fn get_u64(settings: &Settings, key: &'static str) -> u64 {
-    u64::try_from(settings.long(key)).expect("the setting's validator should reject negative values")
-}
-
-pub(crate) fn get_usize(settings: &Settings, key: &'static str) -> usize {
-    usize::try_from(settings.int(key)).expect("the setting's validator should reject negative values")
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use chronik_security::MappingRules;
 
-use crate::error::{ConfigError, ListenerError};
+use crate::error::ConfigError;
 use crate::listener_settings::ListenerSettings;
 use crate::value::{Password, Value};
 
@@ -191,8 +191,14 @@ pub(crate) fn resolve(
         _ => settings.text(key),
     };
     let invalid_store = |error: StoreConfigError| settings.invalid_value(error.key, error.expected);
-    let no_certificate = || ListenerError::NoCertificate { listener: listener.to_owned() };
-    let keystore = Store::keystore(get).map_err(invalid_store)?.ok_or_else(no_certificate)?;
+    let Some(keystore) = Store::keystore(get).map_err(invalid_store)? else {
+        return Err(ConfigError(format!(
+            "listener {listener} uses TLS but has no certificate; set ssl.keystore.location and ssl.keystore.password, \
+             or ssl.keystore.key and ssl.keystore.certificate.chain; to configure only this listener, add its prefix, \
+             as in listener.name.{}.ssl.keystore.location",
+            listener.to_ascii_lowercase()
+        )));
+    };
     // A SASL_SSL listener requests client certificates only if `ssl.client.auth` is set with the listener's prefix
     // (KIP-684).
     let is_broker_wide = settings.effective_name("ssl.client.auth") == "ssl.client.auth";
@@ -204,8 +210,11 @@ pub(crate) fn resolve(
     };
     let truststore = Store::truststore(get).map_err(invalid_store)?;
     if truststore.is_none() && client_auth != ClientAuth::None {
-        let at = settings.location("ssl.client.auth").into();
-        return Err(ListenerError::NoTruststore { listener: listener.to_owned(), at }.into());
+        let at = settings.location("ssl.client.auth");
+        return Err(ConfigError(format!(
+            "listener {listener} requests client certificates ({at}) but has no truststore to verify them; set \
+             ssl.truststore.location or ssl.truststore.certificates"
+        )));
     }
     let versions = settings.list("ssl.enabled.protocols");
     let versions = TlsVersions::parse(versions.iter().map(String::as_str))

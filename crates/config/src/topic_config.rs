@@ -59,6 +59,15 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
+/// The `write.state` setting: the source from which a topic accepts records (`docs/decisions/tools.md`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteState {
+    /// The topic accepts records from producers.
+    Writable,
+    /// The topic accepts only the batches of `chronik restore`. Retention and compaction are suspended.
+    Restoring,
+}
+
 /// The effective configuration of a topic. Each field is named after its setting.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicConfig {
@@ -108,6 +117,8 @@ pub struct TopicConfig {
     pub segment_jitter_ms: i64,
     /// Age at which the active segment is rolled.
     pub segment_ms: i64,
+    /// The source from which the topic accepts records.
+    pub write_state: WriteState,
 }
 
 impl TopicConfig {
@@ -115,7 +126,17 @@ impl TopicConfig {
     /// invalid overrides, which a newer version may have written, and uses the inherited value instead.
     pub fn resolve<'a>(broker: &Settings, overrides: impl Iterator<Item = (&'a str, &'a str)>) -> TopicConfig {
         let overrides: BTreeMap<&str, &str> = overrides.collect();
-        let resolver = Resolver { broker, overrides };
+        let mut resolver = Resolver { broker, overrides };
+        let write_state = match resolver.text("write.state").as_str() {
+            "restoring" => WriteState::Restoring,
+            _ => WriteState::Writable,
+        };
+        if write_state == WriteState::Restoring {
+            // A resumed restore must find every record that it has written. The policy allows the DeleteRecords
+            // request that sets the log start offset.
+            let keep_all = [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
+            resolver.overrides.extend(keep_all);
+        }
         let policy = resolver.list("cleanup.policy");
         TopicConfig {
             cleanup_policy: CleanupPolicy {
@@ -147,6 +168,7 @@ impl TopicConfig {
             segment_index_bytes: resolver.size("segment.index.bytes"),
             segment_jitter_ms: resolver.long("segment.jitter.ms"),
             segment_ms: resolver.long("segment.ms"),
+            write_state,
         }
     }
 }
@@ -207,7 +229,6 @@ impl Resolver<'_> {
     fn long(&self, name: &'static str) -> i64 {
         match self.value(name) {
             Value::Int(value) => value.into(),
-            Value::Short(value) => value.into(),
             Value::Long(value) => value,
             other => panic!("setting {name} should be an integer, found {other:?}"),
         }
@@ -244,7 +265,8 @@ pub(crate) fn to_topic_unit(broker_key: &str, value: Value) -> Value {
         _ => return value,
     };
     match value {
-        Value::Int(count) => Value::Long(i64::from(count) * factor),
+        // A negative retention is unlimited, which a topic can express only as -1.
+        Value::Int(count) => Value::Long((i64::from(count) * factor).max(-1)),
         other => other,
     }
 }
@@ -303,5 +325,22 @@ mod tests {
         assert_eq!(to_topic_unit("log.retention.hours", Value::Int(168)), Value::Long(604_800_000));
         assert_eq!(to_topic_unit("log.retention.minutes", Value::Int(2)), Value::Long(120_000));
         assert_eq!(to_topic_unit("log.retention.ms", Value::Long(5)), Value::Long(5));
+    }
+
+    #[test]
+    fn unlimited_retention_in_hours_is_a_valid_topic_value() {
+        assert_eq!(to_topic_unit("log.retention.hours", Value::Int(-1)), Value::Long(-1));
+    }
+
+    #[test]
+    fn restoring_suspends_retention_and_compaction() {
+        let cleanup = |state| {
+            let limits = [("cleanup.policy", "compact"), ("retention.ms", "1"), ("retention.bytes", "2")];
+            let overrides = limits.into_iter().chain([("write.state", state)]);
+            let config = TopicConfig::resolve(&Settings::defaults(), overrides);
+            (config.write_state, config.cleanup_policy.compact, config.retention_ms, config.retention_bytes)
+        };
+        assert_eq!(cleanup("restoring"), (WriteState::Restoring, false, -1, -1));
+        assert_eq!(cleanup("writable"), (WriteState::Writable, true, 1, 2));
     }
 }

@@ -1,8 +1,8 @@
-//! Decides whether a name that is not a broker setting prevents startup (decision 0074).
+//! Decides whether a name that is not a broker setting prevents startup (`docs/decisions/operations.md`).
 //!
 //! Kafka ignores such names, so working configurations contain settings of clients, plugins and vendors.
 
-use crate::error::{ConfigError, Warning};
+use crate::error::{ConfigError, Warning, broker_advice};
 use crate::layer::{EntryLocation, SettingLocation};
 use crate::suggestion::misspelled_match;
 use crate::table;
@@ -32,7 +32,7 @@ pub(crate) fn check(name: &str, value: &str, at: SettingLocation) -> Result<Warn
     let key = name.to_owned();
     let has_value = !value.trim().is_empty();
     if has_value && matches!(&at.location, EntryLocation::Variable(variable) if is_image_user_variable(variable)) {
-        return Err(ConfigError::UnsupportedSecurity(vec![(key, at)]));
+        return Err(ConfigError::unsupported_security(&[(key, at)]));
     }
 
     let at = Box::new(at);
@@ -41,19 +41,24 @@ pub(crate) fn check(name: &str, value: &str, at: SettingLocation) -> Result<Warn
         return Ok(Warning::Unknown { key, at });
     }
 
+    let topic_key_error = |broker_key| {
+        ConfigError(format!("'{name}' is a topic setting, not a broker setting ({at}); {}", broker_advice(broker_key)))
+    };
     let is_unsafe = has_value && affects_safety(&normalized);
     if is_unsafe && normalized == "replication.factor" {
-        return Err(ConfigError::TopicKey { key, at, broker_key: Some("default.replication.factor") });
+        return Err(topic_key_error(Some("default.replication.factor")));
     }
     if let Some(topic_key) = table::topic_key(name) {
         return match is_unsafe {
-            true => Err(ConfigError::TopicKey { key, at, broker_key: topic_key.synonyms.first().copied() }),
+            true => Err(topic_key_error(topic_key.synonyms.first().copied())),
             false => Ok(Warning::Unknown { key, at }),
         };
     }
     match misspelled_match(&normalized, table::broker_keys().filter(|key| key.is_public()).map(|key| key.name)) {
-        Some(nearest) => Err(ConfigError::MisspelledKey { key, at, nearest }),
-        None if is_unsafe => Err(ConfigError::UnsafeKey { key, at }),
+        Some(nearest) => Err(ConfigError(format!("unknown setting '{key}' ({at}), did you mean '{nearest}'?"))),
+        None if is_unsafe => Err(ConfigError(format!(
+            "unknown setting '{key}' ({at}); ignoring it could affect security or data, so correct or remove it"
+        ))),
         None => Ok(Warning::Unknown { key, at }),
     }
 }

@@ -10,10 +10,8 @@ use crate::key::{ConfigType, Key, SupportStatus, Validator};
 pub enum Value {
     /// A boolean.
     Boolean(bool),
-    /// A 32-bit integer.
+    /// A 16-bit or 32-bit integer.
     Int(i32),
-    /// A 16-bit integer.
-    Short(i16),
     /// A 64-bit integer.
     Long(i64),
     /// A finite floating-point number.
@@ -31,7 +29,6 @@ impl fmt::Display for Value {
         match self {
             Value::Boolean(v) => write!(f, "{v}"),
             Value::Int(v) => write!(f, "{v}"),
-            Value::Short(v) => write!(f, "{v}"),
             Value::Long(v) => write!(f, "{v}"),
             Value::Double(v) => f.write_str(&java_double(*v)),
             Value::Text(v) => f.write_str(v),
@@ -94,7 +91,13 @@ impl Key {
         if self.status == SupportStatus::Removed {
             return Ok(Value::Text(text.to_owned()));
         }
-        parse(self, text)
+        let mut value = parse_as_type(self.config_type, text).ok_or_else(|| ParseValueError(valid_values(self)))?;
+        if let Value::List(parts) = &mut value
+            && !matches!(self.validator, Validator::Any)
+        {
+            remove_duplicates(parts);
+        }
+        if satisfies(&self.validator, &value) { Ok(value) } else { Err(ParseValueError(valid_values(self))) }
     }
 
     /// Returns the parsed default, or `None` if the default is null.
@@ -116,16 +119,6 @@ impl Key {
     }
 }
 
-fn parse(key: &Key, text: &str) -> Result<Value, ParseValueError> {
-    let mut value = parse_as_type(key.config_type, text).ok_or_else(|| ParseValueError(valid_values(key)))?;
-    if let Value::List(parts) = &mut value
-        && !matches!(key.validator, Validator::Any)
-    {
-        remove_duplicates(parts);
-    }
-    if satisfies(&key.validator, &value) { Ok(value) } else { Err(ParseValueError(valid_values(key))) }
-}
-
 fn parse_as_type(config_type: ConfigType, text: &str) -> Option<Value> {
     let trimmed = text.trim();
     match config_type {
@@ -133,7 +126,7 @@ fn parse_as_type(config_type: ConfigType, text: &str) -> Option<Value> {
         ConfigType::Boolean if trimmed.eq_ignore_ascii_case("false") => Some(Value::Boolean(false)),
         ConfigType::Boolean => None,
         ConfigType::Int => trimmed.parse().ok().map(Value::Int),
-        ConfigType::Short => trimmed.parse().ok().map(Value::Short),
+        ConfigType::Short => trimmed.parse::<i16>().ok().map(i32::from).map(Value::Int),
         ConfigType::Long => trimmed.parse().ok().map(Value::Long),
         ConfigType::Double => trimmed.parse().ok().filter(|v: &f64| v.is_finite()).map(Value::Double),
         ConfigType::String | ConfigType::Class => Some(Value::Text(trimmed.to_owned())),
@@ -146,7 +139,6 @@ fn parse_as_type(config_type: ConfigType, text: &str) -> Option<Value> {
 fn integer(value: &Value) -> Option<i64> {
     match *value {
         Value::Int(v) => Some(v.into()),
-        Value::Short(v) => Some(v.into()),
         Value::Long(v) => Some(v),
         _ => None,
     }

@@ -1,4 +1,4 @@
-//! Serves the files of the web console, which `build.rs` builds from `console/` and embeds (decision 0062).
+//! Serves the files of the web console, which `build.rs` builds from `console/` and embeds (`docs/decisions/tools.md`).
 //!
 //! The files are public and contain no data. The console gets all data from the HTTP API, as the user who logged in.
 

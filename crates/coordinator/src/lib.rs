@@ -53,8 +53,8 @@ mod reason;
 pub mod transaction;
 
 pub use classic::{
-    ClassicGroup, ClassicResponse, ClassicSettings, ClassicState, Effects, JoinRequest, JoinResponse, JoinedMember,
-    LeavingMember, MemberSummary, MigratingMember, Protocol, SyncRequest, SyncResponse, Waiter,
+    ClassicGroup, ClassicResponse, ClassicSettings, ClassicState, Effects, JoinRequest, JoinResponse, LeavingMember,
+    MigratingMember, Protocol, SyncRequest, SyncResponse, Waiter,
 };
 pub use consumer::{
     Assignment, AssignmentWithEpochs, AssignmentWork, Assignor, BrokerView, CommitScope, ConsumerGroup,

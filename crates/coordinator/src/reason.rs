@@ -1,4 +1,5 @@
-//! Collects the reasons for a group's next rebalance, which the metadata log stores for the timeline (decision 0063).
+//! Collects the reasons for a group's next rebalance, which the metadata log stores for the timeline
+//! (`docs/decisions/metadata.md`).
 
 use std::fmt::{self, Display};
 

@@ -1,5 +1,6 @@
 //! The interface for spawning async tasks and running blocking jobs.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -94,6 +95,21 @@ pub struct Usage {
     pub disk_bytes: Option<(u64, u64)>,
     /// The average time for which a worker thread has been running tasks, in seconds.
     pub worker_busy_seconds: f64,
+}
+
+thread_local! {
+    pub(crate) static IS_WORKER: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Returns whether the calling thread is a worker. A simulation has no such thread.
+pub fn is_worker_thread() -> bool {
+    IS_WORKER.get()
+}
+
+/// Panics in a debug build if a worker is about to wait for the disk, which would delay all of its connections.
+#[track_caller]
+pub(crate) fn debug_assert_may_block() {
+    debug_assert!(!is_worker_thread(), "a worker thread must not unlink, rename or sync a file; use `blocking_on`");
 }
 
 /// Runs `work` on [`Pool::Blocking`]. See [`blocking_on`].

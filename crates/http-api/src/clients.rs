@@ -41,6 +41,8 @@ const MAX_THROTTLE_WAIT: Duration = Duration::from_secs(1);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const KAFKA_REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+/// The memory for the decoded assignments of one group, which holds 200,000 partitions with names of 50 bytes.
+const MAX_ASSIGNMENT_BYTES: usize = 16 << 20;
 /// The timeout of requests that only look something up, so that a frozen node delays a page only briefly.
 pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -165,6 +167,7 @@ pub(crate) fn new_client(context: &Context) -> Client {
         client_id: CLIENT_ID.to_owned(),
         connect_timeout: CONNECT_TIMEOUT,
         request_timeout: KAFKA_REQUEST_TIMEOUT,
+        max_assignment_bytes: MAX_ASSIGNMENT_BYTES,
         ..ClientOptions::default()
     };
     Client::new(Arc::new(RelayNet(context.caller.clone())), bootstrap_servers(context), options).with_router(address_of)

@@ -61,7 +61,7 @@ impl Error {
 
     /// Creates the error that a Kafka request would have returned.
     pub(crate) fn kafka(code: ErrorCode, message: impl Into<String>) -> Self {
-        ApiError { code: code.code(), message: Some(message.into()) }.into()
+        ApiError::new(code, message).into()
     }
 }
 

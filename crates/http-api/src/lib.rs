@@ -1,4 +1,4 @@
-//! The JSON API under `/api/v1/`, which the web console also uses (decision 0062).
+//! The JSON API under `/api/v1/`, which the web console also uses (`docs/decisions/tools.md`).
 //!
 //! The API has no privileges of its own. To change something or to read records, it acts as a Kafka client on behalf of
 //! the caller, so the broker applies its usual ACLs, quotas and audit rules. Listings come from this node's metadata

@@ -1,5 +1,5 @@
 //! Login sessions for browsers. A session exists only in the memory of one node, and ends with the credential that
-//! started it (decision 0024).
+//! started it (`docs/decisions/security.md`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

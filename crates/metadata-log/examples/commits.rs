@@ -1,6 +1,6 @@
-//! Compares the standalone metadata log writer with a Raft quorum of one voter (decision 0042). Run it with
-//! `cargo run --release --example commits [DIR]`. The default directory is `/dev/shm`, which removes the cost of the
-//! disk.
+//! Compares the standalone metadata log writer with a Raft quorum of one voter (`docs/decisions/metadata.md`). Run it
+//! with `cargo run --release --example commits [DIR]`. The default directory is `/dev/shm`, which removes the cost of
+//! the disk.
 //!
 //! The benchmark measures the time to restart the controller, and its offset commit throughput for different numbers of
 //! commits in flight. The control plane is a single thread, so its CPU time per commit bounds the throughput.
@@ -184,7 +184,7 @@ async fn prepare(controller: &ControllerHandle) -> TopicId {
         let offsets = (0..PARTITIONS).map(|partition| offset(partition, 0)).collect();
         let request =
             CommitOffsets { group_id: group_id(group), topics: vec![(topic_id, offsets)], retention_ms: None };
-        controller.commit_offsets(request).await.expect("the controller responds").expect("the commit succeeds");
+        assert_eq!(controller.submit(Request::CommitOffsets(request)).await, Ok(Response::GroupWrite(Ok(()))));
     }
     topic_id
 }

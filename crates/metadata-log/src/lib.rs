@@ -29,7 +29,7 @@
 //!     visible_nodes: Default::default(),
 //!     quorum: None,
 //!     is_copy: false,
-//!     supported_level: 1,
+//!     supported_level: 6,
 //!     cluster_level: 0,
 //!     cluster_created_ms: None,
 //!     is_broker_only: false,
@@ -45,13 +45,13 @@ mod lane;
 pub mod log;
 pub mod membership;
 mod metrics;
-mod msgpack;
+pub mod msgpack;
 
 pub use controller::{
     ControllerHandle, ControllerOptions, Forward, MemberState, ReadMark, SubmitError, run_controller,
 };
 pub use lane::Lane;
-pub use log::local::{LocalLog, LocalOptions, OpenError, OpenedLog};
+pub use log::local::{LocalLog, LocalOptions, OldFormat, OpenError, OpenedLog};
 pub use log::{
     BarrierError, LeaderInfo, MemberProgress, MetadataLog, NotCommitted, Proposal, ProposeError, TransferError,
 };

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use chronik_metadata::Image;
 use chronik_metadata::error::JoinQuorumError;
-use chronik_metadata::feature_level::{FeatureLevelError, base_level};
+use chronik_metadata::feature_level::FeatureLevelError;
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::{JoinQuorum, JoinedQuorum, Request, Response};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
@@ -37,19 +37,14 @@ pub struct DiscoveryInfo {
     /// The host and port of the active controller, if the node knows of one.
     pub controller: Option<(String, u16)>,
     /// The directory IDs of the reachable nodes that have no metadata yet, including this node's own ID.
-    #[serde(rename = "sees")]
     pub visible_nodes: BTreeSet<Uuid>,
     /// The node's view of the metadata quorum. `None` if the node is standalone or does not know the membership yet.
-    #[serde(default)]
     pub quorum: Option<QuorumView>,
     /// Whether the node is starting on a copy of its metadata log, which may be outdated.
-    #[serde(default)]
     pub is_copy: bool,
     /// The highest feature level that the node supports.
-    #[serde(default = "base_level")]
     pub supported_level: u32,
     /// The feature level of the node's cluster, or 0 if the node does not know it.
-    #[serde(default)]
     pub cluster_level: u32,
     /// The creation time of the node's cluster in milliseconds since the Unix epoch, if the node knows it. It
     /// distinguishes clusters that were created with the same configured ID.
@@ -71,13 +66,10 @@ pub struct QuorumView {
     /// The IDs of all voters and observers.
     pub members: BTreeSet<MemberId>,
     /// The ID of the member that reports this view, if its image lists it.
-    #[serde(default)]
     pub own_id: Option<MemberId>,
     /// The host and port of each voter.
-    #[serde(default)]
     pub voter_addresses: Vec<(String, u16)>,
     /// The directory ID of each member, and an end offset that its log must have reached if it has finished joining.
-    #[serde(default)]
     pub min_log_ends: Vec<(Uuid, Offset)>,
     /// The registered nodes that are not members. Unlike a decommissioned node, each is expected to join again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -89,7 +81,6 @@ impl QuorumView {
     pub fn from_image(image: &Image, directory_id: Uuid) -> Option<Self> {
         image.quorum().next()?;
         let own_member = image.quorum().find(|member| member.directory_id.uuid() == directory_id);
-        let voters = image.quorum().filter(|member| member.role == QuorumMember::VOTER);
         let address = |voter: &QuorumMember| Some((voter.host.clone(), voter.port.try_into().ok()?));
         let min_log_end = |member: &QuorumMember| {
             // A broker is unfenced after its registration only if it has applied that registration.
@@ -105,7 +96,7 @@ impl QuorumView {
             offset: image.offset(),
             members: image.quorum().map(|member| member.member_id).collect(),
             own_id: own_member.map(|member| member.member_id),
-            voter_addresses: voters.filter_map(address).collect(),
+            voter_addresses: image.voters().filter_map(address).collect(),
             min_log_ends: image.quorum().map(min_log_end).collect(),
             rejoining_nodes: image.nodes().map(|node| node.id).filter(|id| !member_nodes.contains(id)).collect(),
         })
@@ -187,11 +178,10 @@ pub fn detect_removal(
 pub fn detect_recreated_cluster(image: &Image, responses: &[(String, Option<DiscoveryInfo>)]) -> Option<String> {
     let is_recreated = |info: &&DiscoveryInfo| info.cluster_created_ms.is_some_and(|ms| ms != image.created_ms());
     let recreated: Vec<_> = responses_from_cluster(image.cluster_id(), responses).filter(is_recreated).collect();
-    let voters = || image.quorum().filter(|member| member.role == QuorumMember::VOTER);
     let is_replaced = |voter: &&QuorumMember| {
         recreated.iter().any(|info| (&info.address.0, u32::from(info.address.1)) == (&voter.host, voter.port))
     };
-    (2 * voters().filter(is_replaced).count() > voters().count()).then(|| {
+    (2 * image.voters().filter(is_replaced).count() > image.voters().count()).then(|| {
         "the controllers have lost their data and created a new cluster with the same ID. This node may have the only \
          copy of the metadata, so do not delete its data. Stop the controllers, and see `chronik cluster recover` in \
          the recovery guide"
@@ -218,13 +208,13 @@ pub fn is_expected(own: &DiscoveryInfo, responses: &[(String, Option<DiscoveryIn
 /// responds.
 ///
 /// The other voters can then never elect a controller from which the copies could be refetched. This happens if the
-/// operator has moved or restored the whole cluster, so the nodes use their copies (decision 0045).
+/// operator has moved or restored the whole cluster, so the nodes use their copies (`docs/decisions/quorum.md`).
 pub fn is_cluster_copied(own: &DiscoveryInfo, image: &Image, responses: &[(String, Option<DiscoveryInfo>)]) -> bool {
     let nodes: Vec<_> = responses_from_cluster(own.cluster_id.as_deref(), responses).collect();
     let info_of = |voter: &QuorumMember| {
         std::iter::once(own).chain(nodes.iter().copied()).find(|info| info.directory_id == voter.directory_id.uuid())
     };
-    let voters: Vec<_> = image.quorum().filter(|member| member.role == QuorumMember::VOTER).map(info_of).collect();
+    let voters: Vec<_> = image.voters().map(info_of).collect();
     let has_more_voters = |view: &QuorumView| view.offset > image.offset() && view.voter_addresses.len() > voters.len();
     2 * voters.iter().flatten().count() > voters.len()
         && 2 * voters.iter().flatten().filter(|info| info.is_copy).count() >= voters.len()

@@ -1,4 +1,4 @@
-//! Decides whether a client's request has outlived the role in which a node received it (decision 0066).
+//! Decides whether a client's request has outlived the role in which a node received it (`docs/decisions/failover.md`).
 //!
 //! The client of such a request may have retried it on another node and continued, so it must not take effect.
 

@@ -1,5 +1,5 @@
 //! Decides whether a restarted broker has caught up, and whether a broker or a rack can stop without making a partition
-//! or the metadata quorum unavailable (decisions 0055 and 0068).
+//! or the metadata quorum unavailable (`docs/decisions/operations.md`).
 
 mod redundancy;
 
@@ -9,11 +9,40 @@ use chronik_protocol::min_isr::MinIsr;
 use chronik_protocol::types::{BrokerId, PartitionId};
 
 pub use self::redundancy::{RackLoss, Redundancy, WithheldMoves};
-use crate::image::{Image, MIN_INSYNC_REPLICAS, Partition, Topic};
+use crate::image::{Configs, Image, MIN_INSYNC_REPLICAS, Partition, Topic};
 
 /// The time in milliseconds without a message to the active controller after which a stop must not rely on a node, even
 /// if it is not fenced yet. An idle node answers a Raft heartbeat every 100 ms.
 pub const MAX_SILENCE_MS: u64 = 3_000;
+
+/// The sizes of a partition's replica lists, from which metrics, commands and the HTTP API judge its replication.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplicaCounts {
+    /// All replicas, including those that a reassignment is adding or removing.
+    pub replicas: usize,
+    /// The replicas that a reassignment is adding.
+    pub adding: usize,
+    /// The size of the ISR.
+    pub in_sync: usize,
+}
+
+impl ReplicaCounts {
+    /// Returns the number of replicas that are not being added.
+    pub fn replication_factor(self) -> usize {
+        self.replicas.saturating_sub(self.adding)
+    }
+
+    /// Returns whether the ISR is smaller than the replication factor. As in Kafka, a reassignment alone does not make
+    /// a partition under-replicated.
+    pub fn is_under_replicated(self) -> bool {
+        self.in_sync < self.replication_factor()
+    }
+
+    /// Returns whether the ISR is too small for `acks=all` writes.
+    pub fn is_under_min_isr(self, min_isr: MinIsr) -> bool {
+        self.in_sync < min_isr.of(self.replication_factor())
+    }
+}
 
 /// What happens to a partition if one of its in-sync replicas stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,14 +97,17 @@ pub fn keeps_majority(voters: &[(BrokerId, bool)], node: BrokerId) -> bool {
 impl Image {
     /// Returns a topic's `min.insync.replicas`, or `default` if the topic does not set it.
     pub fn min_insync_replicas_or(&self, topic: &str, default: Option<usize>) -> MinIsr {
-        let configured = self.topic_configs(topic).get(MIN_INSYNC_REPLICAS);
-        MinIsr(configured.and_then(|value| value.trim().parse().ok()).or(default))
+        MinIsr(configured_min_isr(self.topic_configs(topic)).or(default))
     }
 
     /// Returns a topic's `min.insync.replicas` according to the metadata alone.
     pub(crate) fn min_insync_replicas(&self, topic: &Topic) -> MinIsr {
-        let default = self.broker_configs(None).get(MIN_INSYNC_REPLICAS).and_then(|value| value.trim().parse().ok());
-        self.min_insync_replicas_or(topic.name(), default)
+        self.min_insync_replicas_with(self.topic_configs(topic.name()))
+    }
+
+    /// Returns `min.insync.replicas` for a topic that has the given configs.
+    pub(crate) fn min_insync_replicas_with(&self, topic_configs: &Configs) -> MinIsr {
+        MinIsr(configured_min_isr(topic_configs).or_else(|| configured_min_isr(self.broker_configs(None))))
     }
 
     /// Returns whether a partition accepts writes with `acks=all` after `nodes` have left its ISR.
@@ -110,6 +142,11 @@ impl Image {
         }
         effects
     }
+}
+
+/// Returns `min.insync.replicas` from `configs`, or `None` if it is unset or not a number.
+pub(crate) fn configured_min_isr(configs: &Configs) -> Option<usize> {
+    configs.get(MIN_INSYNC_REPLICAS)?.trim().parse().ok()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The rule by which principals share a budget for the state that they create (decision 0037).
+//! The rule by which principals share a budget for the state that they create (`docs/decisions/limits.md`).
 
 /// Returns how much of `budget` one owner may use while all other owners together use `used_by_others`.
 ///

@@ -1,4 +1,5 @@
-//! Agreement on the wall-clock time, so that one node's wrong clock cannot make anything expire early (decision 0048).
+//! Agreement on the wall-clock time, so that one node's wrong clock cannot make anything expire early
+//! (`docs/decisions/metadata.md`).
 //!
 //! Each node regularly sends a [`ClockReport`] to the active controller, whose [`ClockReports`] respond with a
 //! [`ClusterTime`]. The node keeps the response in a [`TimeEstimate`]. Both sides advance the times that they have

@@ -12,17 +12,11 @@
 //!
 //! The records of an entry are applied atomically. An empty entry consists of only the format byte: it occupies an
 //! offset and changes nothing else.
-//!
-//! Data directories of format 1 store a single bare metadata record per value, without the format byte and length. Such
-//! a value starts with 0, the high byte of the record type, and is decoded as an entry with one record.
 
 use crate::record::{Record, RecordError};
 
 /// The entry format version, stored as the first byte. Decoding fails for an unknown version.
 pub const FORMAT: u8 = 1;
-/// The first byte of every metadata log value in the older format, which holds a single metadata record. It is the high
-/// byte of the record type, which is always 0 and so cannot be mistaken for a format version.
-const BARE_RECORD_PREFIX: u8 = 0;
 /// The size in bytes of the length prefix before each record in an entry.
 pub const RECORD_OVERHEAD: usize = 4;
 
@@ -34,8 +28,9 @@ pub enum EntryError {
     Empty,
     /// The format byte is not supported.
     #[error(
-        "unsupported metadata log entry format {found} (supported: {FORMAT}): the entry was written by a newer \
-         version of Chronik"
+        "unsupported metadata log entry format {found} (supported: {FORMAT}): the entry was written by {} version \
+         of Chronik",
+        if *found < FORMAT { "an older" } else { "a newer" }
     )]
     Format {
         /// The format version in the entry.
@@ -82,11 +77,6 @@ pub fn encode_into(records: &[Record], out: &mut Vec<u8>) {
 pub fn decode(value: &[u8]) -> Result<Vec<Record>, EntryError> {
     let mut rest = match value {
         [] => return Err(EntryError::Empty),
-        [BARE_RECORD_PREFIX, ..] => {
-            let record =
-                Record::decode(value).map_err(|source| EntryError::Record { index: 0, position: 0, source })?;
-            return Ok(vec![record]);
-        }
         [FORMAT, rest @ ..] => rest,
         [found, ..] => return Err(EntryError::Format { found: *found }),
     };
@@ -99,12 +89,6 @@ pub fn decode(value: &[u8]) -> Result<Vec<Record>, EntryError> {
         rest = after;
     }
     Ok(records)
-}
-
-/// Returns whether `value` uses the older encoding of data directory format 1: a single metadata record without a
-/// format byte or length prefix.
-pub fn is_bare_record(value: &[u8]) -> bool {
-    value.first() == Some(&BARE_RECORD_PREFIX)
 }
 
 /// Appends a metadata record with its length prefix to `out`.

@@ -6,7 +6,7 @@ mod security;
 mod transactions;
 
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::types::{BrokerId, InvalidTopicName, LeaderEpoch, Offset, PartitionId};
+use chronik_protocol::types::{BrokerId, InvalidTopicName, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 
 pub use self::membership::{
@@ -22,18 +22,10 @@ pub enum PlacementError {
     #[error("the replication factor {requested} is larger than the number of available brokers ({available})")]
     TooFewBrokers {
         /// The requested replication factor.
-        #[serde(rename = "asked")]
         requested: usize,
         /// The number of available brokers, or 0 if all of them are fenced.
         available: usize,
     },
-}
-
-impl PlacementError {
-    /// Returns the Kafka error code for this error.
-    pub fn code(&self) -> ErrorCode {
-        ErrorCode::InvalidReplicationFactor
-    }
 }
 
 /// A request would exceed one of the [`Limits`](crate::request::Limits) on the size of the metadata.
@@ -79,7 +71,6 @@ impl LimitError {
 pub enum AssignmentError {
     /// The partition indexes have gaps or duplicates.
     #[error("the partitions in a manual replica assignment must be numbered consecutively from {first} to {last}")]
-    #[serde(rename = "Gaps")]
     NotConsecutive {
         /// The first partition index that the manual replica assignment must contain.
         first: PartitionId,
@@ -91,7 +82,6 @@ pub enum AssignmentError {
     NoReplicas(PartitionId),
     /// A broker appears more than once in a replica list.
     #[error("the manual replica assignment for partition {partition} includes broker {broker} more than once")]
-    #[serde(rename = "Twice")]
     DuplicateBroker {
         /// The partition index.
         partition: PartitionId,
@@ -113,7 +103,6 @@ pub enum AssignmentError {
         "the manual replica assignment for partition {partition} has {found} replicas, but the topic's other \
          partitions have {expected}"
     )]
-    #[serde(rename = "Uneven")]
     ReplicaCountMismatch {
         /// The partition index.
         partition: PartitionId,
@@ -127,20 +116,12 @@ pub enum AssignmentError {
     AllFenced(PartitionId),
     /// The number of manual replica assignments differs from the number of new partitions.
     #[error("the request adds {partitions} partitions but specifies {assignments} replica assignments")]
-    #[serde(rename = "Count")]
     PartitionCountMismatch {
         /// The number of manual replica assignments in the request.
         assignments: usize,
         /// The number of partitions to add.
         partitions: i32,
     },
-}
-
-impl AssignmentError {
-    /// Returns the Kafka error code for this error.
-    pub fn code(&self) -> ErrorCode {
-        ErrorCode::InvalidReplicaAssignment
-    }
 }
 
 /// An error creating one topic.
@@ -184,7 +165,6 @@ pub enum CreateTopicError {
     #[error(
         "the number of partitions and the replication factor must be -1 if a manual replica assignment is specified"
     )]
-    #[serde(rename = "AssignmentAndNumbers")]
     AssignmentWithCounts,
     /// The manual replica assignment is invalid.
     #[error("{0}")]
@@ -194,7 +174,6 @@ pub enum CreateTopicError {
     Placement(#[from] PlacementError),
     /// This config key appears more than once.
     #[error("config '{0}' is specified more than once")]
-    #[serde(rename = "ConfigTwice")]
     DuplicateConfig(String),
     /// The request would exceed a cap on the size of the cluster metadata, such as the bytes of metadata records that
     /// one request may write.
@@ -214,8 +193,8 @@ impl CreateTopicError {
             }
             CreateTopicError::Partitions(_) => ErrorCode::InvalidPartitions,
             CreateTopicError::ReplicationFactor(_) => ErrorCode::InvalidReplicationFactor,
-            CreateTopicError::Assignment(e) => e.code(),
-            CreateTopicError::Placement(e) => e.code(),
+            CreateTopicError::Assignment(_) => ErrorCode::InvalidReplicaAssignment,
+            CreateTopicError::Placement(_) => ErrorCode::InvalidReplicationFactor,
             CreateTopicError::DuplicateConfig(_) => ErrorCode::InvalidConfig,
             CreateTopicError::Limit(e) => e.code(),
         }
@@ -256,11 +235,6 @@ impl DeleteTopicError {
     }
 }
 
-/// The error for a change to the number of partitions of a system topic or of the metadata log.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-#[error("cannot change topic '{0}': it is a read-only view of the cluster metadata")]
-pub struct DerivedTopicError(pub String);
-
 /// An error adding partitions to one topic.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum CreatePartitionsError {
@@ -272,12 +246,10 @@ pub enum CreatePartitionsError {
     Duplicate(String),
     /// The requested partition count is not greater than the current one.
     #[error("the requested partition count {requested} must be greater than the topic's current count of {current}")]
-    #[serde(rename = "NotMore")]
     NotIncreased {
         /// The current number of partitions.
         current: i32,
         /// The requested total number of partitions.
-        #[serde(rename = "asked")]
         requested: i32,
     },
     /// The manual replica assignment is invalid.
@@ -291,8 +263,8 @@ pub enum CreatePartitionsError {
     #[error("{0}")]
     Limit(#[from] LimitError),
     /// The topic is derived from the metadata log.
-    #[error(transparent)]
-    Derived(#[from] DerivedTopicError),
+    #[error("cannot change topic '{0}': it is a read-only view of the cluster metadata")]
+    Derived(String),
 }
 
 impl CreatePartitionsError {
@@ -302,8 +274,8 @@ impl CreatePartitionsError {
             CreatePartitionsError::UnknownTopic(_) => ErrorCode::UnknownTopicOrPartition,
             CreatePartitionsError::Duplicate(_) => ErrorCode::InvalidRequest,
             CreatePartitionsError::NotIncreased { .. } => ErrorCode::InvalidPartitions,
-            CreatePartitionsError::Assignment(e) => e.code(),
-            CreatePartitionsError::Placement(e) => e.code(),
+            CreatePartitionsError::Assignment(_) => ErrorCode::InvalidReplicaAssignment,
+            CreatePartitionsError::Placement(_) => ErrorCode::InvalidReplicationFactor,
             CreatePartitionsError::Limit(e) => e.code(),
             CreatePartitionsError::Derived(_) => ErrorCode::InvalidTopicException,
         }
@@ -328,8 +300,10 @@ pub enum SetConfigsError {
     /// The cluster has reached its limit on the number of groups, or of client metrics subscriptions, that have dynamic
     /// configs.
     #[error("the cluster has reached its limit of {0} resources of this type with dynamic configs")]
-    #[serde(rename = "Resources")]
     TooManyResources(u64),
+    /// The request would put an existing topic into the write state `restoring`.
+    #[error("write.state=restoring can be set only when a topic is created")]
+    CannotStartRestoring,
     /// The request would exceed a cap on the size of the cluster metadata, such as the bytes of metadata records that
     /// one request may write.
     #[error("{0}")]
@@ -341,6 +315,7 @@ impl SetConfigsError {
     pub fn code(&self) -> ErrorCode {
         match self {
             SetConfigsError::TooManyResources(_) => ErrorCode::PolicyViolation,
+            SetConfigsError::CannotStartRestoring => ErrorCode::InvalidConfig,
             SetConfigsError::UnknownTopic(_) => ErrorCode::UnknownTopicOrPartition,
             SetConfigsError::UnknownBroker(_)
             | SetConfigsError::DuplicateResource
@@ -385,7 +360,6 @@ pub enum ReassignmentError {
         /// The current replication factor, or the target of the reassignment in progress.
         current: usize,
         /// The number of replicas in the request.
-        #[serde(rename = "asked")]
         requested: usize,
     },
     /// There is no reassignment to cancel.
@@ -396,7 +370,6 @@ pub enum ReassignmentError {
         "the new replica assignment could lose data: it must include at least one of the brokers {0:?}. The \
          reassignment in progress is adding them, and too few other brokers have all committed records"
     )]
-    #[serde(rename = "OnlyAdded")]
     WouldLoseData(Vec<BrokerId>),
     /// The request would exceed a cap on the size of the cluster metadata.
     #[error(transparent)]
@@ -410,7 +383,7 @@ impl ReassignmentError {
             ReassignmentError::UnknownTopic(_) | ReassignmentError::UnknownPartition(_) => {
                 ErrorCode::UnknownTopicOrPartition
             }
-            ReassignmentError::Assignment(e) => e.code(),
+            ReassignmentError::Assignment(_) => ErrorCode::InvalidReplicaAssignment,
             ReassignmentError::ReplicationFactor { .. } => ErrorCode::InvalidReplicationFactor,
             ReassignmentError::NotInProgress => ErrorCode::NoReassignmentInProgress,
             ReassignmentError::WouldLoseData(_) => ErrorCode::InvalidReplicaAssignment,
@@ -423,14 +396,8 @@ impl ReassignmentError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum AlterPartitionError {
     /// The sender is not registered with the given broker epoch.
-    #[error("broker {broker} is not registered with broker epoch {requested}")]
-    StaleBrokerEpoch {
-        /// The sender's broker ID.
-        broker: BrokerId,
-        /// The broker epoch in the request.
-        #[serde(rename = "asked")]
-        requested: i64,
-    },
+    #[error("the broker epoch is stale")]
+    StaleBrokerEpoch,
     /// No topic has this ID.
     #[error("topic ID {0} does not exist")]
     UnknownTopic(uuid::Uuid),
@@ -438,29 +405,16 @@ pub enum AlterPartitionError {
     #[error("the topic has no partition {0}")]
     UnknownPartition(PartitionId),
     /// The leader epoch does not match.
-    #[error("the ISR change has leader epoch {requested}, but the current leader epoch is {current}")]
-    LeaderEpoch {
-        /// The current leader epoch.
-        current: LeaderEpoch,
-        /// The leader epoch in the request.
-        #[serde(rename = "asked")]
-        requested: LeaderEpoch,
-    },
+    #[error("the leader epoch is stale")]
+    LeaderEpoch,
     /// The partition epoch does not match.
-    #[error("the ISR change has partition epoch {requested}, but the current partition epoch is {current}")]
-    PartitionEpoch {
-        /// The current partition epoch.
-        current: i32,
-        /// The partition epoch in the request.
-        #[serde(rename = "asked")]
-        requested: i32,
-    },
+    #[error("the partition epoch is stale")]
+    PartitionEpoch,
     /// The sender is not the leader, or the new ISR omits the leader, has duplicates or includes a non-replica.
     #[error(
         "invalid ISR change: the sender must be the partition leader, and the new ISR must include it and contain \
          only distinct replicas of the partition"
     )]
-    #[serde(rename = "Members")]
     InvalidIsr,
     /// The proposed ISR includes this broker, which is fenced, is about to be fenced, or has a different broker epoch.
     #[error(
@@ -477,11 +431,11 @@ impl AlterPartitionError {
     /// Returns the Kafka error code for this error.
     pub fn code(&self) -> ErrorCode {
         match self {
-            AlterPartitionError::StaleBrokerEpoch { .. } => ErrorCode::StaleBrokerEpoch,
+            AlterPartitionError::StaleBrokerEpoch => ErrorCode::StaleBrokerEpoch,
             AlterPartitionError::UnknownTopic(_) => ErrorCode::UnknownTopicId,
             AlterPartitionError::UnknownPartition(_) => ErrorCode::UnknownTopicOrPartition,
-            AlterPartitionError::LeaderEpoch { .. } => ErrorCode::FencedLeaderEpoch,
-            AlterPartitionError::PartitionEpoch { .. } => ErrorCode::InvalidUpdateVersion,
+            AlterPartitionError::LeaderEpoch => ErrorCode::FencedLeaderEpoch,
+            AlterPartitionError::PartitionEpoch => ErrorCode::InvalidUpdateVersion,
             AlterPartitionError::InvalidIsr => ErrorCode::InvalidRequest,
             AlterPartitionError::Ineligible(_) => ErrorCode::IneligibleReplica,
             AlterPartitionError::Limit(e) => e.code(),
@@ -492,25 +446,16 @@ impl AlterPartitionError {
 /// An error allocating a block of producer IDs.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum AllocateProducerIdsError {
-    /// No registered broker has this ID.
-    #[error("broker {0} is not registered")]
-    UnknownBroker(BrokerId),
     /// The broker epoch does not match the current registration.
-    #[error(
-        "the producer ID request has broker epoch {requested}, but broker {broker} is registered with epoch {current}"
-    )]
+    #[error("broker {broker} is not registered with broker epoch {requested}")]
     StaleBrokerEpoch {
         /// The broker ID.
         broker: BrokerId,
-        /// The epoch of the current registration.
-        current: i64,
         /// The broker epoch in the request.
-        #[serde(rename = "asked")]
         requested: i64,
     },
     /// The requested size of the producer ID block is not positive.
     #[error("invalid producer ID block size {0}: it must be positive")]
-    #[serde(rename = "Count")]
     InvalidCount(i32),
     /// The requested block of producer IDs would extend past the largest producer ID.
     #[error("all producer IDs have been allocated")]
@@ -518,20 +463,6 @@ pub enum AllocateProducerIdsError {
     /// Allocating the block of producer IDs would exceed a cap on the size of the cluster metadata.
     #[error("{0}")]
     Limit(#[from] LimitError),
-}
-
-impl AllocateProducerIdsError {
-    /// Returns the Kafka error code for this error.
-    pub fn code(&self) -> ErrorCode {
-        match self {
-            AllocateProducerIdsError::UnknownBroker(_) => ErrorCode::BrokerIdNotRegistered,
-            AllocateProducerIdsError::StaleBrokerEpoch { .. } => ErrorCode::StaleBrokerEpoch,
-            AllocateProducerIdsError::InvalidCount(_) | AllocateProducerIdsError::Exhausted => {
-                ErrorCode::InvalidRequest
-            }
-            AllocateProducerIdsError::Limit(e) => e.code(),
-        }
-    }
 }
 
 /// An error advancing the log start offset of a partition.
@@ -547,17 +478,8 @@ pub enum ChangeLogStartError {
     #[error("invalid log start offset {0}: it must not be negative")]
     Offset(Offset),
     /// The leader epoch does not match.
-    #[error(
-        "cannot advance the partition's log start offset: the request has leader epoch {requested}, but the current \
-         leader epoch is {current}"
-    )]
-    LeaderEpoch {
-        /// The current leader epoch.
-        current: LeaderEpoch,
-        /// The leader epoch in the request.
-        #[serde(rename = "asked")]
-        requested: LeaderEpoch,
-    },
+    #[error("the leader epoch is stale")]
+    LeaderEpoch,
     /// The request would exceed a cap on the size of the cluster metadata, such as the bytes of metadata records that
     /// one request may write.
     #[error("{0}")]
@@ -571,7 +493,7 @@ impl ChangeLogStartError {
             ChangeLogStartError::UnknownTopic(_) => ErrorCode::UnknownTopicId,
             ChangeLogStartError::UnknownPartition(_) => ErrorCode::UnknownTopicOrPartition,
             ChangeLogStartError::Offset(_) => ErrorCode::OffsetOutOfRange,
-            ChangeLogStartError::LeaderEpoch { .. } => ErrorCode::NotLeaderOrFollower,
+            ChangeLogStartError::LeaderEpoch => ErrorCode::NotLeaderOrFollower,
             ChangeLogStartError::Limit(e) => e.code(),
         }
     }
@@ -648,14 +570,12 @@ pub enum FeatureUpdateError {
 pub enum UpdateFeaturesError {
     /// One of the requested feature level updates is invalid.
     #[error("Invalid update version {level} for feature {feature}. {reason}")]
-    #[serde(rename = "Refused")]
     Rejected {
         /// The feature name.
         feature: String,
         /// The requested feature level.
         level: i16,
         /// The reason why the update is invalid.
-        #[serde(rename = "refusal")]
         reason: FeatureUpdateError,
     },
     /// The feature updates would exceed a cap on the size of the cluster's metadata.

@@ -1,65 +1,26 @@
-//! The cluster's feature level, which lets nodes of different versions run together (decision 0050). It is the
-//! equivalent of Kafka's `metadata.version` (KIP-584).
+//! The cluster's feature level, which lets nodes of different versions run together (`docs/decisions/operations.md`).
+//! It is the equivalent of Kafka's `metadata.version` (KIP-584).
 //!
-//! Every record, field and request that an earlier version cannot handle belongs to a [`Feature`]. A node uses a
-//! feature only if [`Image::supports`] it, and the controller raises the level only when all nodes have been upgraded.
+//! Every record, field and request that an earlier version cannot handle needs a new level, which gets a constant here.
+//! A node uses it only if [`Image::supports`] that level, and the controller raises the level only when all nodes have
+//! been upgraded.
 
 use crate::{Image, Record, Request};
 
-/// Generates [`Feature`] and [`LATEST_LEVEL`] from a table of features in order of their levels.
-macro_rules! features {
-    ($($(#[$doc:meta])* $feature:ident = $level:literal,)*) => {
-        /// A capability that nodes may use only if the cluster's feature level includes it.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Feature {
-            $($(#[$doc])* $feature,)*
-        }
+/// The lowest feature level that this version of Chronik supports. Only development builds had lower ones.
+pub const BASE_LEVEL: u32 = 6;
 
-        impl Feature {
-            /// Returns the lowest feature level that includes this feature.
-            pub const fn level(self) -> u32 {
-                [$($level),*][self as usize]
-            }
-        }
+/// The highest feature level that this version of Chronik supports, apart from [`TEST_LEVEL`].
+pub const LATEST_LEVEL: u32 = BASE_LEVEL;
 
-        /// The highest feature level that this version of Chronik supports.
-        pub const LATEST_LEVEL: u32 = {
-            let [.., latest] = [$($level),*];
-            latest
-        };
-    };
-}
+/// The level with which tests imitate the next version. It adds [`Record::TestMarker`] and
+/// [`Request::WriteTestMarker`]. A node supports it only if `metadata.feature.level.max` is exactly this number, which
+/// no release will reach and no operator will choose by accident.
+pub const TEST_LEVEL: u32 = 29_517;
 
-features! {
-    /// The records and requests that every version supports.
-    Base = 1,
-    /// Group and offset records name the principal whose budget they count toward (decision 0037).
-    GroupOwners = 2,
-    /// Brokers report their logs, and the controller compares them to elect a leader (decision 0043).
-    LogReports = 2,
-    /// Every leader commits a log start offset before its retention deletes records (decision 0044).
-    CommittedLogStarts = 2,
-    /// Replicas remove tombstones only below a bound in the metadata (decision 0046).
-    RemovalBounds = 2,
-    /// Nodes agree on the time (decision 0048).
-    ClusterTime = 2,
-    /// The metadata log stores transactions, and partition leaders write their markers (decision 0052).
-    Transactions = 3,
-    /// The image assigns the offsets of `__consumer_offsets` and `__transaction_state` (decision 0054).
-    SystemTopics = 3,
-    /// A node can be only a broker or only a controller (decision 0056).
-    NodeRoles = 4,
-    /// Entries record their time and the reasons for controller elections and rebalances (decision 0063).
-    ChangeReasons = 5,
-    /// Nodes relay the requests of HTTP clients and report their activity to each other (decision 0062).
-    HttpApi = 5,
-    /// Brokers acknowledge records that are durable only in the journal, which every node replays (decision 0064).
-    Journal = 6,
-}
-
-/// Returns the level that a node supports if its message does not state one.
-pub const fn base_level() -> u32 {
-    Feature::Base.level()
+/// Returns whether this version of Chronik can run at `level`.
+pub fn is_known(level: u32) -> bool {
+    (BASE_LEVEL..=LATEST_LEVEL).contains(&level) || level == TEST_LEVEL
 }
 
 /// The reason why the cluster's feature level does not allow a request.
@@ -77,19 +38,19 @@ pub enum FeatureLevelError {
         supported: u32,
     },
     /// The request belongs to a feature that the cluster does not use yet.
-    #[error("the request needs the feature {feature:?}, but the cluster has feature level {level}")]
+    #[error("the request needs feature level {required}, but the cluster has level {level}")]
     RequestTooNew {
         /// The cluster's feature level.
         level: u32,
-        /// The request's feature.
-        feature: Feature,
+        /// The request's level.
+        required: u32,
     },
 }
 
 impl Image {
-    /// Returns whether the cluster's feature level includes `feature`. Once this is true, it stays true.
-    pub fn supports(&self, feature: Feature) -> bool {
-        feature == Feature::Base || feature.level() <= self.feature_level()
+    /// Returns whether the cluster has reached a feature level. Once this is true, it stays true.
+    pub fn supports(&self, level: u32) -> bool {
+        level <= self.feature_level().max(BASE_LEVEL)
     }
 
     /// Checks that the cluster's feature level allows a request.
@@ -99,9 +60,9 @@ impl Image {
     /// Returns [`FeatureLevelError`] if the request is too new, or if it would admit a node that is too old.
     pub fn check_feature_level(&self, request: &Request) -> Result<(), FeatureLevelError> {
         let level = self.feature_level();
-        let feature = request.feature();
+        let required = request.required_level();
         let supported = match request {
-            _ if !self.supports(feature) => return Err(FeatureLevelError::RequestTooNew { level, feature }),
+            _ if !self.supports(required) => return Err(FeatureLevelError::RequestTooNew { level, required }),
             Request::JoinQuorum(request) => request.supported_level,
             Request::RegisterBroker(request) => request.supported_level,
             _ => return Ok(()),
@@ -111,77 +72,41 @@ impl Image {
 }
 
 impl Record {
-    /// Returns the feature that a node must support in order to apply this record. That includes each field that is
-    /// set, because a node that skips an unknown field gets a different image.
-    pub fn feature(&self) -> Feature {
+    /// Returns the level that a node must support in order to apply this record. That includes each field that is set,
+    /// because a node that skips an unknown field gets a different image.
+    pub fn required_level(&self) -> u32 {
         use Record::*;
-        let with_owner = |owner: &str| if owner.is_empty() { Feature::Base } else { Feature::GroupOwners };
         match self {
-            TransactionalId(_) | RemoveTransactionalId(_) | ExtendTransaction(_) | StagedOffsets(_) => {
-                Feature::Transactions
-            }
-            DropPendingOffsets(_) | EndTransaction(_) | AbortTransactions(_) | EndedTransaction(_) => {
-                Feature::Transactions
-            }
-            MarkersReplicated(_) => Feature::Transactions,
-            SystemPartition(_) => Feature::SystemTopics,
-            RemovalBound(_) => Feature::RemovalBounds,
-            QuorumMember(member) if member.is_broker_only => Feature::NodeRoles,
-            RegisterBroker(node) if node.is_controller_only => Feature::NodeRoles,
-            ControllerElected(record) if !record.reason.is_empty() => Feature::ChangeReasons,
-            Timestamp(_) | Rebalance(_) => Feature::ChangeReasons,
-            Group(record) => with_owner(&record.owner),
-            ConsumerGroup(record) => with_owner(&record.owner),
-            OffsetCommit(record) => with_owner(&record.owner),
-            ClusterCreated(_) | FeatureLevel(_) | ControllerElected(_) | FinalizedFeature(_) | QuorumMember(_) => {
-                Feature::Base
-            }
-            RegisterBroker(_) | UnregisterBroker(_) | Config(_) | ProducerIds(_) => Feature::Base,
-            Topic(_) | Partition(_) | PartitionChange(_) | RemoveTopic(_) => Feature::Base,
-            RemoveGroup(_) | RemoveOffsets(_) | ConsumerMember(_) | RemoveConsumerMembers(_) | ConsumerTarget(_) => {
-                Feature::Base
-            }
-            ClientQuota(_) | Acl(_) | RemoveAcl(_) | ScramCredential(_) | RemoveScramCredential(_) => Feature::Base,
-            SaltSecret(_) | DelegationToken(_) | RemoveDelegationToken(_) => Feature::Base,
-        }
-    }
-
-    /// Clears the field that belongs to [`Feature::GroupOwners`], if the record has one.
-    pub(crate) fn clear_owner(&mut self) {
-        match self {
-            Record::Group(record) => record.owner.clear(),
-            Record::ConsumerGroup(record) => record.owner.clear(),
-            Record::OffsetCommit(record) => record.owner.clear(),
-            _ => {}
+            ClusterCreated(_) | FeatureLevel(_) | ControllerElected(_) | FinalizedFeature(_) => BASE_LEVEL,
+            QuorumMember(_) | RegisterBroker(_) | UnregisterBroker(_) | Topic(_) | Partition(_) => BASE_LEVEL,
+            PartitionChange(_) | RemoveTopic(_) | RemovalBound(_) | Config(_) | ProducerIds(_) => BASE_LEVEL,
+            Group(_) | RemoveGroup(_) | OffsetCommit(_) | RemoveOffsets(_) | ConsumerGroup(_) => BASE_LEVEL,
+            ConsumerMember(_) | RemoveConsumerMembers(_) | ConsumerTarget(_) | SystemPartition(_) => BASE_LEVEL,
+            TransactionalId(_) | RemoveTransactionalId(_) | ExtendTransaction(_) | StagedOffsets(_) => BASE_LEVEL,
+            DropPendingOffsets(_) | EndTransaction(_) | AbortTransactions(_) | EndedTransaction(_) => BASE_LEVEL,
+            MarkersReplicated(_) | ClientQuota(_) | Acl(_) | RemoveAcl(_) | ScramCredential(_) => BASE_LEVEL,
+            RemoveScramCredential(_) | SaltSecret(_) | DelegationToken(_) | RemoveDelegationToken(_) => BASE_LEVEL,
+            Timestamp(_) | Rebalance(_) => BASE_LEVEL,
+            TestMarker(_) => TEST_LEVEL,
         }
     }
 }
 
 impl Request {
-    /// Returns the feature that a controller must support in order to decode this request.
-    pub fn feature(&self) -> Feature {
+    /// Returns the level that a controller must support in order to decode this request.
+    pub fn required_level(&self) -> u32 {
         use Request::*;
         match self {
-            Transactions(_) => Feature::Transactions,
-            ReportLogs(_) => Feature::LogReports,
-            ChangeLogStarts(_) => Feature::CommittedLogStarts,
-            ReportCompaction(_) => Feature::RemovalBounds,
-            RegisterBroker(node) if node.is_controller_only => Feature::NodeRoles,
-            CoordinatorWrite(write) => write.request.feature(),
-            Activate(_) | JoinQuorum(_) | RegisterBroker(_) | UnregisterBroker(_) | UpdateFeatures(_) => Feature::Base,
-            CreateTopics(_) | DeleteTopics(_) | CreatePartitions(_) | SetConfigs(_) | ChangeLogStart(_) => {
-                Feature::Base
-            }
-            AlterPartition(_) | AlterPartitionReassignments(_) | ElectLeaders(_) | RaiseLeaderEpochs(_) => {
-                Feature::Base
-            }
-            StoreGroup(_) | StoreConsumerGroup(_) | CommitOffsets(_) | RemoveGroups(_) | DeleteOffsets(_) => {
-                Feature::Base
-            }
-            AllocateProducerIds(_) | AlterQuotas(_) | AlterScramCredentials(_) | CreateAcls(_) | DeleteAcls(_) => {
-                Feature::Base
-            }
-            CreateDelegationToken(_) | ChangeDelegationToken(_) | ReportDiskSpace(_) => Feature::Base,
+            Transactions(_) | ReportLogs(_) | ChangeLogStarts(_) | ReportCompaction(_) | Activate(_) => BASE_LEVEL,
+            JoinQuorum(_) | RegisterBroker(_) | UnregisterBroker(_) | UpdateFeatures(_) => BASE_LEVEL,
+            CreateTopics(_) | DeleteTopics(_) | CreatePartitions(_) | SetConfigs(_) | ChangeLogStart(_) => BASE_LEVEL,
+            AlterPartition(_) | AlterPartitionReassignments(_) | ElectLeaders(_) | RaiseLeaderEpochs(_) => BASE_LEVEL,
+            StoreGroup(_) | StoreConsumerGroup(_) | CommitOffsets(_) | RemoveGroups(_) => BASE_LEVEL,
+            DeleteOffsets(_) | AllocateProducerIds(_) | AlterQuotas(_) | AlterScramCredentials(_) => BASE_LEVEL,
+            CreateAcls(_) | DeleteAcls(_) | CreateDelegationToken(_) | ChangeDelegationToken(_) => BASE_LEVEL,
+            ReportDiskSpace(_) => BASE_LEVEL,
+            CoordinatorWrite(write) => write.request.required_level(),
+            WriteTestMarker => TEST_LEVEL,
         }
     }
 }

@@ -6,7 +6,7 @@
 //! A new type or field therefore needs a new level in [`crate::feature_level`].
 //!
 //! Type numbers are grouped by tens and never reused: 0 cluster, 10 brokers, 20 topics, 30 configs, 40 producer IDs, 50
-//! groups and offsets, 60 transactions, 70 users, ACLs and quotas, 80 the timeline.
+//! groups and offsets, 60 transactions, 70 users, ACLs and quotas, 80 the timeline, 90 tests.
 //!
 //! Records implement `Serialize` so that users can read the `__meta` topic as JSON. Those that also implement
 //! `Deserialize` are part of requests that nodes forward to the controller.
@@ -112,10 +112,6 @@ mod opaque_bytes {
         fn visit_bytes<E: Error>(self, bytes: &[u8]) -> Result<Bytes, E> {
             Ok(Bytes::copy_from_slice(bytes))
         }
-
-        fn visit_byte_buf<E: Error>(self, bytes: Vec<u8>) -> Result<Bytes, E> {
-            Ok(bytes.into())
-        }
     }
 }
 
@@ -159,6 +155,14 @@ pub struct FeatureLevel {
     /// The new feature level.
     #[prost(uint32, tag = "1")]
     pub level: u32,
+}
+
+/// The record of [`TEST_LEVEL`](crate::feature_level::TEST_LEVEL). It changes nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Message, Serialize)]
+pub struct TestMarker {
+    /// The time of the request in milliseconds since the Unix epoch.
+    #[prost(int64, tag = "1")]
+    pub time_ms: i64,
 }
 
 /// A record of a node becoming the active controller. It is in the first entry of each controller epoch, so that the
@@ -640,6 +644,7 @@ records! {
     RemoveDelegationToken(RemoveDelegationToken) = 79 v 1,
     Timestamp(Timestamp) = 80 v 1,
     Rebalance(Rebalance) = 81 v 1,
+    TestMarker(TestMarker) = 90 v 1,
 }
 
 impl Record {

@@ -39,7 +39,6 @@ use crate::error::{
     ElectLeaderError, GroupError, JoinQuorumError, LimitError, ReassignmentError, RegisterBrokerError, SetConfigsError,
     UnregisterBrokerError, UpdateFeaturesError,
 };
-use crate::feature_level::base_level;
 pub use crate::image::ConfigResource;
 use crate::record::{AclRecord, DelegationTokenRecord, Endpoint, QuorumMember};
 
@@ -144,7 +143,6 @@ pub enum Request {
     /// Starts or cancels partition reassignments.
     AlterPartitionReassignments(AlterPartitionReassignments),
     /// Applies a group request only if the sender is still the group's coordinator.
-    #[serde(rename = "AsCoordinator")]
     CoordinatorWrite(CoordinatorWrite),
     /// Creates a delegation token.
     CreateDelegationToken(CreateDelegationToken),
@@ -154,6 +152,8 @@ pub enum Request {
     ReportLogs(ReportLogs),
     /// Runs operations of the transaction coordinator. `chronik_coordinator::transaction` handles this request.
     Transactions(Transactions),
+    /// Writes a [`TestMarker`](crate::record::TestMarker). Only tests of upgrades send this request.
+    WriteTestMarker,
 }
 
 /// A group coordinator's write to the metadata log. A broker learns only after a delay that it is no longer a group's
@@ -164,14 +164,10 @@ pub struct CoordinatorWrite {
     /// The broker ID of the coordinator.
     pub broker_id: BrokerId,
     /// The offset of the metadata image from which the broker determined that it is the coordinator.
-    #[serde(rename = "since")]
     pub since_offset: Offset,
     /// Whether to respond before the entry is committed. If so, a crash can lose an acknowledged write.
-    #[serde(default)]
-    #[serde(rename = "is_answered_early")]
     pub responds_before_commit: bool,
     /// The limits that the coordinator sets for this write.
-    #[serde(default)]
     pub limits: WriteLimits,
     /// The wrapped group or offset request.
     pub request: Box<Request>,
@@ -187,18 +183,6 @@ impl CoordinatorWrite {
             Request::RemoveGroups(r) => r.group_ids.iter().map(String::as_str).collect(),
             Request::DeleteOffsets(r) => vec![&r.group_id],
             _ => Vec::new(),
-        }
-    }
-
-    /// Returns the `NOT_COORDINATOR` response for the wrapped request.
-    pub(crate) fn not_coordinator_response(&self) -> Response {
-        let error = Err(GroupError::NotCoordinator);
-        match &*self.request {
-            Request::StoreGroup(_) => Response::StoreGroup(error),
-            Request::StoreConsumerGroup(_) => Response::StoreConsumerGroup(error),
-            Request::RemoveGroups(_) => Response::RemoveGroups(error),
-            Request::DeleteOffsets(_) => Response::DeleteOffsets(error),
-            _ => Response::CommitOffsets(error),
         }
     }
 }
@@ -273,16 +257,8 @@ pub enum Response {
     ReportCompaction(Result<(), LimitError>),
     /// The acknowledgment of the report.
     ReportDiskSpace(()),
-    /// The result of storing the classic group.
-    StoreGroup(Result<(), GroupError>),
-    /// The result of storing the consumer group.
-    StoreConsumerGroup(Result<(), GroupError>),
-    /// The result of the offset commit.
-    CommitOffsets(Result<(), GroupError>),
-    /// The result of deleting the groups.
-    RemoveGroups(Result<(), GroupError>),
-    /// The result of deleting the offsets.
-    DeleteOffsets(Result<(), GroupError>),
+    /// The result of any request that changes groups or their offsets.
+    GroupWrite(Result<(), GroupError>),
     /// One result per entity, in request order.
     AlterQuotas(Vec<Result<(), AlterQuotasError>>),
     /// One result per user name.
@@ -309,6 +285,8 @@ pub enum Response {
     ReportLogs(Result<(), LimitError>),
     /// One result per operation, in request order.
     Transactions(Vec<TransactionResult>),
+    /// The acknowledgment of the request.
+    WriteTestMarker,
 }
 
 /// A request to change finalized feature levels atomically (KIP-1022).
@@ -378,12 +356,10 @@ pub struct JoinQuorum {
     /// voter before then.
     pub has_log: bool,
     /// Whether the data directory is new, so that it has none of the data that a node with this ID had before.
-    #[serde(default)]
     pub is_empty: bool,
     /// The highest feature level that the node supports.
-    #[serde(default = "base_level")]
     pub supported_level: u32,
-    /// Whether the node has `process.roles=broker`. The controller ignores this below the feature level for node roles.
+    /// Whether the node has `process.roles=broker`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_broker_only: bool,
 }
@@ -569,13 +545,10 @@ pub struct RegisterBroker {
     /// The rack (`broker.rack`), if configured.
     pub rack: Option<String>,
     /// The broker epoch of the registration that the sender expects to replace, or -1 if it knows of none. The
-    /// controller uses it to reject a delayed request that arrives after a newer process has registered. `None` in
-    /// requests from older versions.
-    #[serde(default)]
-    #[serde(rename = "replaces")]
+    /// controller uses it to reject a delayed request that arrives after a newer process has registered. `None` skips
+    /// that check.
     pub previous_epoch: Option<i64>,
     /// The highest feature level that the broker supports.
-    #[serde(default = "base_level")]
     pub supported_level: u32,
     /// Whether the node has `process.roles=controller`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -627,7 +600,6 @@ pub struct ElectedLeader {
     /// The partition index.
     pub partition: PartitionId,
     /// The broker ID of the new leader, or the reason why none was elected.
-    #[serde(rename = "outcome")]
     pub result: Result<BrokerId, ElectLeaderError>,
 }
 
@@ -689,10 +661,8 @@ pub struct ChangeLogStart {
     /// The new log start offset.
     pub offset: Offset,
     /// The epoch of the leader that checked the new log start offset against its log. The request is rejected if the
-    /// epoch is stale, because after an unclean election the new leader's log may end before that offset. `None` in
-    /// requests from older Chronik versions.
-    #[serde(default)]
-    pub leader_epoch: Option<LeaderEpoch>,
+    /// epoch is stale, because after an unclean election the new leader's log may end before that offset.
+    pub leader_epoch: LeaderEpoch,
 }
 
 /// A broker's report that its logs may have lost records that clients have seen, for example after a crash with
@@ -704,19 +674,15 @@ pub struct ChangeLogStart {
 pub struct RaiseLeaderEpochs {
     /// The ID of the reporting broker.
     pub broker_id: BrokerId,
-    /// The epoch of the reporting broker. The request is ignored if this epoch is stale. `None` in requests from older
-    /// Chronik versions.
-    #[serde(default)]
-    pub broker_epoch: Option<i64>,
+    /// The epoch of the reporting broker. The request is ignored if this epoch is stale.
+    pub broker_epoch: i64,
     /// The partitions whose logs may have lost records.
     pub partitions: Vec<(TopicId, PartitionId)>,
     /// The highest leader epoch that the broker's log has already used. The controller raises the epoch of each listed
     /// partition that this broker leads above this value, skipping those that are already above it. The special value
     /// -1 skips none.
-    #[serde(rename = "above")]
     pub above_epoch: LeaderEpoch,
     /// The partitions that may have lost acknowledged records, so that their open transactions must be aborted. A crash
     /// with `flush.mode=sync` does not cause that.
-    #[serde(default)]
     pub lossy_partitions: Vec<(TopicId, PartitionId)>,
 }

@@ -10,7 +10,7 @@
 use chronik_protocol::types::{LeaderEpoch, Offset};
 
 use crate::entry;
-use crate::feature_level::LATEST_LEVEL;
+use crate::feature_level::{BASE_LEVEL, LATEST_LEVEL, is_known};
 use crate::image::Image;
 use crate::record::{Record, RecordError};
 
@@ -38,10 +38,11 @@ pub enum SnapshotError {
         /// The format version in the header.
         found: u16,
     },
-    /// The feature level is higher than this version of Chronik supports.
+    /// This version of Chronik does not support the feature level.
     #[error(
-        "unsupported metadata feature level {found} (supported: up to {LATEST_LEVEL}): the snapshot was written by \
-         a newer version of Chronik"
+        "unsupported metadata feature level {found} (supported: {BASE_LEVEL} to {LATEST_LEVEL}): the snapshot was \
+         written by {} version of Chronik",
+        if *found < BASE_LEVEL { "an older" } else { "a newer" }
     )]
     FeatureLevel {
         /// The feature level in the header.
@@ -142,14 +143,11 @@ pub fn encode_to<E>(image: &Image, mut sink: impl FnMut(&[u8]) -> Result<(), E>)
 /// Encodes a snapshot of `image` into one buffer.
 pub fn encode(image: &Image) -> Vec<u8> {
     let mut bytes = Vec::new();
-    let collected: Result<(), std::convert::Infallible> = encode_to(image, |chunk| {
+    let Ok(()) = encode_to::<std::convert::Infallible>(image, |chunk| {
         bytes.extend_from_slice(chunk);
         Ok(())
     });
-    match collected {
-        Ok(()) => bytes,
-        Err(never) => match never {},
-    }
+    bytes
 }
 
 /// Decodes only the header of a snapshot, without verifying the checksum.
@@ -181,11 +179,12 @@ pub fn decode_header(bytes: &[u8]) -> Result<SnapshotHeader, SnapshotError> {
 ///
 /// # Errors
 ///
-/// Returns [`SnapshotError`] if the snapshot is truncated or corrupt, or was written by a newer version of Chronik.
+/// Returns [`SnapshotError`] if the snapshot is truncated or corrupt, or has an unsupported format or level.
 pub fn decode(bytes: &[u8]) -> Result<Image, SnapshotError> {
     let header = verify(bytes)?;
     let end = bytes.len() - CRC_LEN;
-    if header.feature_level > LATEST_LEVEL {
+    // An image has level 0 before the first entry of its log.
+    if header.feature_level != 0 && !is_known(header.feature_level) {
         return Err(SnapshotError::FeatureLevel { found: header.feature_level });
     }
     let mut image = Image::empty_at(header.last_offset, header.epoch);

@@ -1,4 +1,4 @@
-//! The timeline: the recent metadata changes, as sentences for an operator (decision 0063).
+//! The timeline: the recent metadata changes, as sentences for an operator (`docs/decisions/metadata.md`).
 //!
 //! An entry's events depend only on its records and on the image before it, so all nodes derive the same events. The
 //! timeline is not part of the image or of a snapshot.

@@ -1,5 +1,5 @@
 //! The list of supported Kafka APIs and their versions, from which request decoding and the broker's dispatch are
-//! generated. Everything else about an API is defined next to its handler in the broker (decision 0053).
+//! generated. Everything else about an API is defined next to its handler in the broker (`docs/decisions/protocol.md`).
 
 use bytes::Bytes;
 

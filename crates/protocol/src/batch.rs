@@ -56,10 +56,10 @@ pub struct BatchHeader {
     pub records_count: i32,
 }
 
-const COMPRESSION_MASK: i16 = 0x07;
-const TIMESTAMP_TYPE: i16 = 0x08;
-const TRANSACTIONAL: i16 = 0x10;
-const CONTROL: i16 = 0x20;
+pub(crate) const COMPRESSION_MASK: i16 = 0x07;
+pub(crate) const TIMESTAMP_TYPE: i16 = 0x08;
+pub(crate) const TRANSACTIONAL: i16 = 0x10;
+pub(crate) const CONTROL: i16 = 0x20;
 const DELETE_HORIZON: i16 = 0x40;
 
 fn bytes_at<const N: usize>(bytes: &[u8; HEADER_LEN], at: usize) -> [u8; N] {

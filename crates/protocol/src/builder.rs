@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::batch::{self, BatchHeader, Compression, HEADER_LEN, LOG_OVERHEAD};
+use crate::batch::{self, BatchHeader, CONTROL, Compression, HEADER_LEN, LOG_OVERHEAD, TIMESTAMP_TYPE, TRANSACTIONAL};
 use crate::compression;
 use crate::types::{LeaderEpoch, Offset};
 
@@ -31,9 +31,6 @@ pub struct BatchBuilder {
     records: Vec<u8>,
 }
 
-const TIMESTAMP_TYPE: i16 = 0x08;
-const TRANSACTIONAL: i16 = 0x10;
-const CONTROL: i16 = 0x20;
 const NONE: i64 = -1;
 
 impl Default for BatchBuilder {
@@ -153,17 +150,6 @@ impl BatchBuilder {
         }
     }
 
-    /// Overrides the last offset delta. Call it after the last push. This models a compacted batch, which keeps its
-    /// offset range when its last records are removed.
-    pub fn last_offset_delta(mut self, last_offset_delta: i32) -> Self {
-        debug_assert!(
-            last_offset_delta >= self.header.last_offset_delta,
-            "the last offset delta must not be less than that of the last record"
-        );
-        self.header.last_offset_delta = last_offset_delta;
-        self
-    }
-
     /// Returns the number of records appended so far.
     pub fn len(&self) -> usize {
         self.header.records_count as usize
@@ -179,8 +165,7 @@ impl BatchBuilder {
         HEADER_LEN + self.records.len()
     }
 
-    /// Encodes the batch and computes its length and CRC. To build a valid batch without records, as compaction can
-    /// leave, call [`BatchBuilder::last_offset_delta`] first.
+    /// Encodes the batch and computes its length and CRC.
     ///
     /// # Errors
     ///

@@ -1,5 +1,6 @@
 //! A Chronik extension to the Fetch response, which warns a follower that the leader may have removed tombstones at or
-//! after the fetch offset (decision 0046). It is sent in a private tagged field, and only to followers.
+//! after the fetch offset (`docs/decisions/compaction.md`). It is sent in a private tagged field, and only to
+//! followers.
 //!
 //! The field contains the leader's *clean offset*. The leader's log is compacted below that offset, and the leader
 //! removes no tombstone at or above it.

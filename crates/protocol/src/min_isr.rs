@@ -1,5 +1,5 @@
 //! The minimum ISR size of a partition. The rule is in this crate because partition leaders and the controller must
-//! agree on it (decision 0067).
+//! agree on it (`docs/decisions/replication.md`).
 
 use crate::fault_injection::{Fault, is_injected};
 

@@ -1,4 +1,5 @@
-//! The record batches that `chronik restore` sends in a private tagged field of a Produce request (decision 0058).
+//! The record batches that `chronik restore` sends in a private tagged field of a Produce request
+//! (`docs/decisions/tools.md`).
 //!
 //! Unlike a produced batch, a *restored batch* keeps its offsets and its `LogAppendTime` timestamp, and may lack
 //! records for some or all of its offsets, as a compacted batch does. It belongs to no producer and no transaction.

@@ -75,12 +75,6 @@ impl TopicName {
     pub fn as_str(&self) -> &str {
         &self.0
     }
-
-    /// Returns the name with every `.` replaced by `_`. Topics with equal keys would collide in Kafka's metric names,
-    /// so a new topic must not share its key with an existing topic.
-    pub fn collision_key(&self) -> String {
-        self.0.replace('.', "_")
-    }
 }
 
 impl fmt::Display for TopicName {

@@ -19,7 +19,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::batch::{self, BatchHeader, Compression, HEADER_LEN, LOG_OVERHEAD};
+use crate::batch::{self, BatchHeader, COMPRESSION_MASK, Compression, HEADER_LEN, LOG_OVERHEAD, TIMESTAMP_TYPE};
 use crate::compression::{self, Limits};
 use crate::records::{self, RecordMeta};
 pub use error::{InvalidBatch, RecordError};
@@ -113,8 +113,6 @@ const ZSTD_VERSION: i16 = 7;
 const MIN_LENGTH: i32 = 14;
 /// The number of bytes from the start of a batch through its magic byte.
 const MAGIC_END: usize = 17;
-const CODEC_BITS: i16 = 0x07;
-const TIMESTAMP_TYPE_BIT: i16 = 0x08;
 /// The mask of the codec, timestamp type, transactional and control bits. A producer must not set any other attribute
 /// bit. The control bit is rejected by a separate check.
 const PRODUCER_BITS: i16 = 0x3f;
@@ -135,7 +133,7 @@ pub fn validate(records: &Bytes, rules: &ProduceRules, now_ms: i64) -> Result<Va
     check_header_and_crc(&header, records, rules)?;
     check_attributes(&header, rules)?;
     let body = records.slice(HEADER_LEN..);
-    let codec = header.compression().ok_or(InvalidBatch::Codec(header.attributes & CODEC_BITS))?;
+    let codec = header.compression().ok_or(InvalidBatch::Codec(header.attributes & COMPRESSION_MASK))?;
     let (mut stored, body) = match rules.compression {
         TopicCompression::Codec { codec: target, level } if target != codec => {
             recompress(header, codec, &body, (target, level), rules, now_ms)?
@@ -151,11 +149,11 @@ pub fn validate(records: &Bytes, rules: &ProduceRules, now_ms: i64) -> Result<Va
     }
     let log_append_time_ms = match rules.timestamp_type {
         TimestampType::CreateTime => {
-            stored.attributes &= !TIMESTAMP_TYPE_BIT;
+            stored.attributes &= !TIMESTAMP_TYPE;
             NO_TIMESTAMP
         }
         TimestampType::LogAppendTime => {
-            stored.attributes |= TIMESTAMP_TYPE_BIT;
+            stored.attributes |= TIMESTAMP_TYPE;
             stored.max_timestamp = now_ms;
             now_ms
         }
@@ -176,7 +174,7 @@ fn recompress(
     now_ms: i64,
 ) -> Result<(BatchHeader, Bytes), InvalidBatch> {
     let plain = compression::decompress(codec, body, limits(rules)).map_err(InvalidBatch::Decompress)?;
-    header.attributes &= !CODEC_BITS;
+    header.attributes &= !COMPRESSION_MASK;
     header.max_timestamp = check_records(&header, &plain, rules, now_ms)?;
     header.attributes |= target as i16;
     let body = match target {

@@ -11,7 +11,7 @@
 //! - Call [`Engine::on_write_durable`] only after the batch is durable.
 //! - Send the messages in [`WriteBatch::send_after_flush`] only after the batch is durable.
 //! - Never start a member that may have lost durable entries or its vote. Remove it from the quorum, and add the node
-//!   again under a new member ID (decision 0045).
+//!   again under a new member ID (`docs/decisions/quorum.md`).
 //!
 //! This is the only crate that depends on raft-rs (the `raft` crate). raft-rs counts from 1 and Kafka counts from 0, so
 //! a Raft index is an offset plus one, and a Raft term is a leader epoch plus one.

@@ -2,7 +2,7 @@
 //!
 //! [`Leader`] tracks follower fetches, advances the high watermark and proposes ISR changes. [`Follower`] chooses the
 //! next fetch offset and decides whether a response leads to an append or a truncation. Together they determine which
-//! records may be read, acknowledged and kept.
+//! records may be read, acknowledged and kept. [`ReplicaHealth`] says what a damaged replica must do.
 //!
 //! This crate uses no files, sockets, clock or tasks. The storage crate stores the records, and the controller elects
 //! leaders and commits ISR changes.
@@ -40,6 +40,7 @@
 //! ```
 
 mod follower;
+mod health;
 mod isr;
 mod leader;
 mod log_state;
@@ -48,6 +49,7 @@ mod repair;
 mod replica;
 
 pub use follower::{FetchReply, Follower, FollowerAction, LeaderOffsets, OffsetChanges};
+pub use health::{Condition, Consequence, ReplicaHealth};
 pub use isr::{AlterPartition, Assignment, IsrMember};
 pub use leader::{Acks, Leader, NotEnoughReplicas, Registration, ReplicaFetch, ReplicaFetchError, ReplicaFetchResult};
 pub use log_state::{EpochEnd, FetchPosition, LogState};

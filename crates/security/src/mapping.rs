@@ -1,6 +1,5 @@
 //! Maps the subject of a client certificate to a user name according to `ssl.principal.mapping.rules` (KIP-371).
 
-use std::fmt;
 use std::iter::Peekable;
 use std::str::Chars;
 
@@ -44,14 +43,9 @@ impl PartialEq for Rule {
 impl Eq for Rule {}
 
 /// A syntax error in the mapping rules. Its text describes the expected syntax.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct MalformedRules(String);
-
-impl fmt::Display for MalformedRules {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 impl MappingRules {
     /// Parses comma-separated rules. Each is `DEFAULT` or `RULE:pattern/replacement/`, optionally followed by `L`

@@ -251,22 +251,12 @@ impl ServerExchange {
         let name = first.user.clone();
         let (credential, authenticated) = if first.is_token {
             let (credential, owner) = accounts.delegation_token(hash, &name);
-            (
-                credential,
-                owner.map(|principal| AuthenticatedUser {
-                    principal,
-                    proof: VerifiedCredential::DelegationToken { token_id: name },
-                }),
-            )
+            let proof = VerifiedCredential::DelegationToken { token_id: name };
+            (credential, owner.map(|principal| AuthenticatedUser { principal, proof }))
         } else {
             let credential = accounts.scram_credential(hash, &name);
-            (
-                credential.clone(),
-                Some(AuthenticatedUser {
-                    principal,
-                    proof: VerifiedCredential::Scram { account: (name, hash), credential },
-                }),
-            )
+            let proof = VerifiedCredential::Scram { account: (name, hash), credential: credential.clone() };
+            (credential, Some(AuthenticatedUser { principal, proof }))
         };
         let (token, challenge) = first.challenge(hash, credential, &accounts.nonce());
         self.state = ServerState::Challenged(Box::new((challenge, authenticated)));

@@ -53,8 +53,8 @@ pub struct Options<'a> {
     pub node_settings: &'a [(usize, &'a [(&'a str, &'a str)])],
     /// The brokers that start with the previous version; see [`Cluster::set_old`].
     pub old_nodes: &'a [usize],
-    /// The highest feature level that the previous version supports.
-    pub old_level: u32,
+    /// The highest feature level that the other brokers support. The previous version supports [`LATEST_LEVEL`].
+    pub new_level: u32,
     /// The maximum one-way network latency.
     pub max_latency: Duration,
     /// The simulated time within which a script must finish.
@@ -75,7 +75,7 @@ impl Options<'_> {
             settings: &[],
             node_settings: &[],
             old_nodes: &[],
-            old_level: LATEST_LEVEL - 1,
+            new_level: LATEST_LEVEL,
             max_latency,
             time_limit,
             step_timeout: DEFAULT_STEP_TIMEOUT,
@@ -117,8 +117,8 @@ pub struct Cluster {
     node_settings: BTreeMap<usize, Vec<(String, String)>>,
     make_env: Rc<EnvFactory>,
     nodes: Vec<Node>,
-    /// See [`Options::old_level`].
-    old_level: u32,
+    /// See [`Options::new_level`].
+    pub(crate) new_level: u32,
     /// The nodes that are excluded from the metadata invariant checks, because a fault gave them an outdated, truncated
     /// or missing metadata log.
     unchecked: Rc<RefCell<BTreeSet<usize>>>,
@@ -160,7 +160,7 @@ impl Cluster {
             node_settings: options.node_settings.iter().map(|(node, own)| (*node, settings::owned(own))).collect(),
             make_env,
             nodes,
-            old_level: options.old_level,
+            new_level: options.new_level,
             unchecked: Rc::default(),
             clients: Vec::new(),
             checker: Arc::default(),
@@ -176,7 +176,7 @@ impl Cluster {
     pub fn set_old(&self, node: usize, is_old: bool) {
         let old_nodes = &mut self.checker.lock().old_nodes;
         if is_old {
-            old_nodes.insert(node_id(node), self.old_level)
+            old_nodes.insert(node_id(node), LATEST_LEVEL)
         } else {
             old_nodes.remove(&node_id(node))
         };
@@ -332,7 +332,7 @@ impl Cluster {
         let own = self.node_settings.get(&node).map_or(&[][..], Vec::as_slice);
         let shared = self.settings.iter().filter(|(key, _)| own.iter().all(|(other, _)| other != key));
         let settings = shared.chain(own).cloned().chain([("node.id".to_owned(), (node + 1).to_string())]).collect();
-        let level = self.checker.lock().old_nodes.get(&node_id(node)).copied();
+        let level = self.checker.lock().old_nodes.get(&node_id(node)).copied().unwrap_or(self.new_level);
         let node = &self.nodes[node];
         let env = (self.make_env)(&node.machine, &node.disk.lock());
         self.executor.spawn(&node.machine, run_broker(node.clone(), env, settings, level, self.trace.clone()));
@@ -437,12 +437,12 @@ impl Cluster {
 }
 
 /// Runs a broker process: starts the broker, waits for a stop request or a fatal error, and shuts it down.
-async fn run_broker(node: Node, env: Env, settings: Vec<(String, String)>, level: Option<u32>, trace: Trace) {
+async fn run_broker(node: Node, env: Env, settings: Vec<(String, String)>, level: u32, trace: Trace) {
     let name = node.machine.name().to_owned();
     let (cluster_id, settings): (Vec<_>, Vec<_>) = settings.into_iter().partition(|(key, _)| key == CLUSTER_ID);
     let (settings, mut config) = settings::resolve(&settings);
     config.cluster_id = cluster_id.into_iter().next().map(|(_, id)| id);
-    config.supported_feature_level = level;
+    config.supported_feature_level = Some(level);
     match Broker::start(env, Arc::new(NoLoggers), settings, config).await {
         Ok(broker) => {
             node.process.lock().on_start(&broker);

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use chronik_env::fs::{Disk, read_file, replace_file};
 use chronik_env::sim_disk::{CrashMode, SimDisk};
-use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::record::QuorumMember;
 use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::rng::Rng;
@@ -54,7 +53,7 @@ enum Corruption {
     DeleteDirectory,
 }
 
-/// One half of a pair of faults that a node does not survive. See "Gaps in coverage" in docs/testing.md.
+/// One half of a pair of faults that a node does not survive. See "Gaps in coverage" in docs/internals/testing.md.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Loss {
     Identity,
@@ -144,7 +143,7 @@ impl Saboteur {
     fn are_tolerated(&self, cluster: &Cluster) -> bool {
         let image = cluster.checker().lock().newest_image().unwrap_or_default();
         let voters = image.quorum().filter(|member| member.role == QuorumMember::VOTER).count();
-        voters > 2 * self.bad_nodes.len() && image.feature_level() == LATEST_LEVEL
+        voters > 2 * self.bad_nodes.len() && image.feature_level() == cluster.new_level
     }
 
     /// Damages the disk of a node, unless the damage could destroy data that the cluster must keep.
@@ -197,7 +196,7 @@ impl Saboteur {
     }
 
     /// Turns a deleted `quorum-state` into an empty one if neither `quorum-members` nor the rest of the metadata log
-    /// shows that the node has peers. See "Gaps in coverage" in docs/testing.md.
+    /// shows that the node has peers. See "Gaps in coverage" in docs/internals/testing.md.
     fn keep_evidence_of_peers(&self, cluster: &Cluster, node: usize) -> io::Result<()> {
         let disk = cluster.disk(node);
         let state = Path::new(METADATA_DIR).join("quorum-state");

@@ -9,7 +9,6 @@
 use std::collections::BTreeSet;
 
 use chronik_env::sim_disk::{CrashMode, DiskCall, Failure};
-use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_protocol::rng::Rng;
 use chronik_protocol::types::Offset;
 
@@ -212,7 +211,7 @@ pub enum Finale {
     /// All disks fill up, and a topic must still be deletable.
     AllDisksFull,
     /// The disk of a bad node is rolled back to a block-level snapshot while the other nodes are healthy. At other
-    /// times such a rollback can be undetectable (decision 0045).
+    /// times such a rollback can be undetectable (`docs/decisions/quorum.md`).
     Rollback,
     /// All nodes are shut down, and start again on copies of their data directories.
     MovedCluster,
@@ -248,8 +247,6 @@ pub struct Plan {
     pub bad_nodes: Vec<usize>,
     /// The nodes that start with the previous version.
     pub old_nodes: Vec<usize>,
-    /// The highest feature level that the previous version supports.
-    pub old_level: u32,
     /// The node that an operator removes from the cluster during the faults, if any.
     pub leaving_node: Option<usize>,
     /// Whether records are acknowledged before they are flushed (`flush.mode=async`).
@@ -309,8 +306,7 @@ impl Plan {
             kinds.extend(choose(rng, &DATA_LOSS_FAULTS, 4));
             kinds.insert(*rng.pick(&[CorruptFiles, CorruptFiles, CorruptFiles, Restore, EmptyDisk]));
         }
-        // The guarantees against a bad node begin when the upgrade is complete (decision 0050). The other faults that
-        // destroy data wait for that.
+        // The faults that destroy data wait until an upgrade is complete, which this one cannot do.
         kinds.retain(|kind| *kind != IgnoredFsync || !upgrades);
         // These faults leave no trace in a log, so they lose records if the intact replicas outlast the timeout, as in
         // `only_survivor_leads_after_a_timeout_that_excludes_controller_stalls`.
@@ -382,8 +378,6 @@ impl Plan {
             workloads.remove(&Workload::Configs);
         }
         settings.extend((nodes > 1).then(|| ("controller.quorum.bootstrap.servers", servers.join(","))));
-        // During an upgrade, a partition that is reduced to one replica gets no removal bound (decision 0050).
-        let min_replicas = if upgrades { nodes.min(2) } else { 1 };
         let drill = match rng.below(10) {
             _ if nodes < 3 => None,
             // Damage that is discovered late changes an ISR, so a run with damage gets no drill that forbids this.
@@ -405,7 +399,7 @@ impl Plan {
             founders,
             racks,
             replication_factor,
-            min_replicas: if needs_replicas { replication_factor } else { min_replicas },
+            min_replicas: if needs_replicas { replication_factor } else { 1 },
             bad_nodes,
             old_nodes,
             leaving_node,
@@ -416,7 +410,6 @@ impl Plan {
             workloads,
             duration_ms: 5_000 + rng.below(10_000) + 10_000 * (time_scale - 1),
             max_latency_ms: 1 + rng.below(20),
-            old_level: 1 + rng.below(u64::from(LATEST_LEVEL - 1)) as u32,
             finale,
             settings,
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use chronik_env::random::Random;
 use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_metadata::Image;
-use chronik_metadata::feature_level::LATEST_LEVEL;
+use chronik_metadata::feature_level::{LATEST_LEVEL, TEST_LEVEL};
 use chronik_metadata::record::QuorumMember;
 use chronik_protocol::rng::Rng;
 use chronik_protocol::types::BrokerId;
@@ -71,7 +71,7 @@ pub fn run(plan: &Plan) -> SimulationResult {
         seed: choices.cluster_seed,
         settings: &settings,
         old_nodes: &plan.old_nodes,
-        old_level: plan.old_level,
+        new_level: if plan.old_nodes.is_empty() { LATEST_LEVEL } else { TEST_LEVEL },
         max_latency: Duration::from_millis(plan.max_latency_ms),
         ..Options::new(format!("seed {}", plan.seed))
     };
@@ -136,7 +136,7 @@ impl Simulation<'_> {
             self.restart(&old, |node| Fault::Reinstall { node, outage: Outage::Shutdown, is_old: false })?;
             self.wait_until("L4: the upgrade did not complete", |cluster| {
                 let level = cluster.checker().lock().newest_image().map(|image| image.feature_level());
-                level == Some(LATEST_LEVEL) && has_converged(cluster)
+                level == Some(TEST_LEVEL) && has_converged(cluster)
             })?;
         }
         if plan.finale == Some(Finale::MovedCluster) {

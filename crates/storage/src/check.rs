@@ -77,10 +77,12 @@ pub fn check_files(
     // Kafka creates an empty leader epoch checkpoint, and its versions before 2.8 have no `partition.metadata`.
     let topic_id = partition_metadata::read(disk, dir)?.unwrap_or(TopicId::from_u128(0));
     if entries.iter().any(|entry| entry.name == epochs::FILE_NAME && entry.len > 0) {
-        EpochCache::read(disk, dir, topic_id).map_err(|error| match error {
-            CheckpointError::Io { file: path, error } => OpenError::Io { path, error }.into(),
-            _ => CheckError::TopicId,
-        })?;
+        match EpochCache::read(disk, dir, topic_id) {
+            // Kafka writes no checksum.
+            Ok(_) | Err(CheckpointError::NoChecksum { .. }) => {}
+            Err(CheckpointError::Io { file: path, error }) => return Err(OpenError::Io { path, error }.into()),
+            Err(_) => return Err(CheckError::TopicId),
+        }
     }
 
     let mut listing = Listing { segments: files(".log").collect(), ..Listing::default() };

@@ -1,6 +1,6 @@
 //! Kafka's text checkpoint format: a version line (0), an entry count, then one entry per line. Chronik adds a last
 //! line with the CRC-32C of the preceding text, because a flipped bit can turn one valid offset into another. A file
-//! without that line is accepted, because earlier versions did not write it.
+//! without that line counts as corrupt, except in the tools that also inspect Kafka's directories.
 //!
 //! The offset checkpoints of a data directory contain `topic partition offset` entries. A partition's leader epoch
 //! checkpoint contains `epoch start-offset` entries and is managed by [`crate::epochs`]. Parsing is strict: any
@@ -52,6 +52,12 @@ pub enum CheckpointError {
         /// The line number, starting at 1.
         line: usize,
     },
+    /// The file is well formed, but lacks the line with the checksum.
+    #[error("{}: the checkpoint has no checksum", file.display())]
+    NoChecksum {
+        /// The path of the checkpoint.
+        file: PathBuf,
+    },
     /// The file could not be read.
     #[error("{}: {error}", file.display())]
     Io {
@@ -66,10 +72,28 @@ pub enum CheckpointError {
 ///
 /// # Errors
 ///
-/// Returns [`CheckpointError`] if the file cannot be read, has an unsupported version or a wrong checksum, or has a
+/// Returns [`CheckpointError`] if the file cannot be read, has an unsupported version or no valid checksum, or has a
 /// malformed or duplicate entry.
 pub fn read_offsets(disk: &dyn Disk, path: &Path) -> Result<Offsets, CheckpointError> {
     let mut offsets = Offsets::new();
+    read_offsets_into(disk, path, &mut offsets)?;
+    Ok(offsets)
+}
+
+/// Reads an offset checkpoint that Apache Kafka may have written, and that therefore needs no checksum.
+///
+/// # Errors
+///
+/// Returns the errors of [`read_offsets`], except [`CheckpointError::NoChecksum`].
+pub fn inspect_offsets(disk: &dyn Disk, path: &Path) -> Result<Offsets, CheckpointError> {
+    let mut offsets = Offsets::new();
+    match read_offsets_into(disk, path, &mut offsets) {
+        Ok(_) | Err(CheckpointError::NoChecksum { .. }) => Ok(offsets),
+        Err(error) => Err(error),
+    }
+}
+
+fn read_offsets_into(disk: &dyn Disk, path: &Path, offsets: &mut Offsets) -> Result<bool, CheckpointError> {
     read(disk, path, 0, |fields| {
         let [topic, partition, offset] = fields else { return false };
         let (Ok(topic), Some(partition), Some(offset)) =
@@ -78,8 +102,7 @@ pub fn read_offsets(disk: &dyn Disk, path: &Path) -> Result<Offsets, CheckpointE
             return false;
         };
         offsets.insert((topic.as_str().to_owned(), partition), offset).is_none()
-    })?;
-    Ok(offsets)
+    })
 }
 
 /// Atomically replaces an offset checkpoint. The new file is durable on return.
@@ -114,16 +137,16 @@ pub(crate) fn parse_number<T: TryFrom<i64>>(text: &str) -> Option<T> {
 }
 
 /// Reads a checkpoint and passes the fields of each entry to `entry`, which returns `false` to reject the line. Returns
-/// whether the file has a checksum, or `None` if it does not exist. `seed` is the one passed to [`with_checksum`].
+/// whether the file exists. `seed` is the one passed to [`with_checksum`].
 pub(crate) fn read(
     disk: &dyn Disk,
     path: &Path,
     seed: u32,
     entry: impl FnMut(&[&str]) -> bool,
-) -> Result<Option<bool>, CheckpointError> {
+) -> Result<bool, CheckpointError> {
     let bytes =
         read_file(disk, path, MAX_FILE_BYTES).map_err(|error| CheckpointError::Io { file: path.to_owned(), error })?;
-    let Some(bytes) = bytes else { return Ok(None) };
+    let Some(bytes) = bytes else { return Ok(false) };
     let (text, last_line) = bytes.split_at(bytes.len().saturating_sub(CHECKSUM_LINE_BYTES));
     let has_checksum = last_line == checksum_line(text, seed).as_bytes();
     // A line with a wrong checksum stays in the text, and the parser rejects it.
@@ -131,7 +154,7 @@ pub(crate) fn read(
         ParseError::Version(version) => CheckpointError::UnknownVersion { file: path.to_owned(), version },
         ParseError::Line(line) => CheckpointError::Malformed { file: path.to_owned(), line },
     })?;
-    Ok(Some(has_checksum))
+    if has_checksum { Ok(true) } else { Err(CheckpointError::NoChecksum { file: path.to_owned() }) }
 }
 
 enum ParseError {

@@ -157,9 +157,7 @@ impl Log {
         options: CompactionOptions,
         now_ms: i64,
     ) -> Result<Option<Compaction>, ChangeError> {
-        if self.failed {
-            return Err(ChangeError::Failed);
-        }
+        self.check_not_failed()?;
         if !self.shared.corrupt_ranges.load().is_empty()
             || self.shared.is_uncleanable()
             || self.has_unreliable_transactions()
@@ -198,9 +196,7 @@ impl Log {
     /// Returns [`ChangeError::Failed`] if the log has already failed. An I/O error fails the log, unless the cause is a
     /// full disk or the open file limit.
     pub fn roll(&mut self, now_ms: i64) -> Result<(), ChangeError> {
-        if self.failed {
-            return Err(ChangeError::Failed);
-        }
+        self.check_not_failed()?;
         if !self.can_roll() {
             return Ok(());
         }

@@ -1,5 +1,5 @@
-//! Saves the records that a follower truncates because its leader lacks them (decision 0069). They may have been
-//! acknowledged, and no other copy may exist. The files are deleted when retention passes their offsets, or
+//! Saves the records that a follower truncates because its leader lacks them (`docs/decisions/corruption.md`). They may
+//! have been acknowledged, and no other copy may exist. The files are deleted when retention passes their offsets, or
 //! after [`RETENTION_MS`].
 
 use std::io;
@@ -124,9 +124,7 @@ impl Log {
     ///
     /// Returns the same errors as [`Log::truncate_to`]. A copy that would fill the disk is not attempted.
     pub fn save_records_from(&mut self, offset: Offset) -> Result<(), ChangeError> {
-        if self.failed {
-            return Err(ChangeError::Failed);
-        }
+        self.finish_pending_deletion()?;
         let offset = offset.max(self.log_start_offset());
         if offset < self.log_end_offset() {
             self.save_segments(offset).inspect_err(|error| self.failed |= !is_resource_exhausted(error))?;
@@ -155,15 +153,14 @@ impl Log {
         }
         segments.get(at + 1).map_or(Ok(()), |next| self.truncate(next.base_offset, true))
     }
+}
 
-    /// Deletes the saved records that are below the log start offset. After an error, the next call tries again.
-    pub(crate) fn delete_saved_records(&self) {
-        let disk = self.shared.files.disk();
-        let log_end = |name: &str| name.split_once(INFIX)?.1.split('.').next()?.parse::<Offset>().ok();
-        for name in disk.names(&self.shared.dir).unwrap_or_default() {
-            if log_end(&name).is_some_and(|end| end <= self.log_start_offset()) {
-                _ = disk.remove_file(&self.shared.dir.join(name));
-            }
+/// Deletes the saved records in `dir` that are below `log_start`. After an error, the next call tries again.
+pub(crate) fn delete_below(disk: &dyn Disk, dir: &Path, log_start: Offset) {
+    let log_end = |name: &str| name.split_once(INFIX)?.1.split('.').next()?.parse::<Offset>().ok();
+    for name in disk.names(dir).unwrap_or_default() {
+        if log_end(&name).is_some_and(|end| end <= log_start) {
+            _ = disk.remove_file(&dir.join(name));
         }
     }
 }

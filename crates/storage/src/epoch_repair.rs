@@ -43,8 +43,7 @@ impl Shared {
             .iter()
             .map(|segment| scan_from(self, segment, (offset - 1).max(segment.base_offset), &corrupt_ranges));
         let epochs = self.epochs.load();
-        let known_to = if self.are_epochs_verified { epochs.latest() } else { LeaderEpoch::MIN };
-        let Some(corrupt) = find_corrupt_epoch(scans, offset, &epochs, known_to, LeaderEpoch::MAX)? else {
+        let Some(corrupt) = find_corrupt_epoch(scans, offset, &epochs, epochs.latest(), LeaderEpoch::MAX)? else {
             return Ok(false);
         };
         let _truncation_guard = self.truncation_lock.lock();
@@ -65,7 +64,6 @@ impl Recoverer<'_> {
             |entry: &&EpochEntry| entry.epoch > checkpointed.latest() && entry.epoch <= self.options.max_leader_epoch;
         walked.entries().iter().filter(is_new).for_each(|entry| extended.insert(*entry));
         let known_to = match self.last_shutdown {
-            _ if !self.are_epochs_verified => LeaderEpoch::MIN,
             // Closing a log writes all of its epochs to the checkpoint.
             LastShutdown::Clean if self.options.replica.is_some() => LeaderEpoch::MAX,
             _ => checkpointed.latest(),

@@ -30,15 +30,10 @@ pub struct EpochCache {
 }
 
 impl EpochCache {
-    /// Reads the leader epoch checkpoint in `dir`, and also returns whether it has a checksum. Returns `None` if the
-    /// file does not exist.
-    pub(crate) fn read(
-        disk: &dyn Disk,
-        dir: &Path,
-        topic_id: TopicId,
-    ) -> Result<Option<(EpochCache, bool)>, CheckpointError> {
+    /// Reads the leader epoch checkpoint in `dir`. Returns `None` if the file does not exist.
+    pub(crate) fn read(disk: &dyn Disk, dir: &Path, topic_id: TopicId) -> Result<Option<EpochCache>, CheckpointError> {
         let mut cache = EpochCache::default();
-        let has_checksum = checkpoint::read(disk, &dir.join(FILE_NAME), checksum_seed(topic_id), |fields| {
+        let exists = checkpoint::read(disk, &dir.join(FILE_NAME), checksum_seed(topic_id), |fields| {
             let [epoch, start_offset] = fields else { return false };
             let (Some(epoch), Some(start_offset)) =
                 (parse_number(epoch).map(LeaderEpoch), parse_number(start_offset).map(Offset))
@@ -50,7 +45,7 @@ impl EpochCache {
             cache.entries.push(EpochEntry { epoch, start_offset });
             increases
         })?;
-        Ok(has_checksum.map(|has_checksum| (cache, has_checksum)))
+        Ok(exists.then_some(cache))
     }
 
     /// Encodes the cache in the checkpoint file format.

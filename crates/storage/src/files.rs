@@ -121,7 +121,9 @@ impl FileCache {
     pub(crate) fn register_file(&self, segment: &Arc<Segment>) {
         let available = self.0.descriptors.saturating_sub(self.0.unsynced.load(Ordering::Relaxed) + self.slice_count());
         let limit = self.0.open_files.min(available);
-        self.0.open.lock().admit(segment, (1, limit), Segment::take_file_used, Segment::close_file);
+        let evicted = self.0.open.lock().admit(segment, (1, limit), Segment::take_file_used);
+        // The lock is released first, because the last close of an unlinked file frees its blocks.
+        evicted.iter().for_each(|segment| segment.close_file());
     }
 
     /// Closes all cached files if `error` means that the process has run out of file descriptors, so that a retry can
@@ -136,7 +138,8 @@ impl FileCache {
     /// Registers newly loaded indexes, and evicts other indexes if the memory limit is exceeded.
     pub(crate) fn register_indexes(&self, segment: &Arc<Segment>, bytes: u64) {
         let limit = self.0.index_bytes;
-        self.0.indexes.lock().admit(segment, (bytes, limit), Segment::take_indexes_used, Segment::drop_indexes);
+        let evicted = self.0.indexes.lock().admit(segment, (bytes, limit), Segment::take_indexes_used);
+        evicted.iter().for_each(|segment| segment.drop_indexes());
     }
 }
 
@@ -148,13 +151,14 @@ struct ClockCache {
 }
 
 impl ClockCache {
+    /// Adds `segment`, and returns the segments that were evicted to make room for it.
     fn admit(
         &mut self,
         segment: &Arc<Segment>,
         (cost, limit): (u64, u64),
         used: impl Fn(&Segment) -> bool,
-        evict: impl Fn(&Segment),
-    ) {
+    ) -> Vec<Arc<Segment>> {
+        let mut evicted = Vec::new();
         let mut second_chances = self.queue.len();
         while self.total + cost > limit
             && let Some((candidate, size)) = self.queue.pop_front()
@@ -165,12 +169,12 @@ impl ClockCache {
                     self.queue.push_back((candidate, size));
                     continue;
                 }
-                Some(segment) => evict(&segment),
-                None => {}
+                segment => evicted.extend(segment),
             }
             self.total -= size;
         }
         self.queue.push_back((Arc::downgrade(segment), cost));
         self.total += cost;
+        evicted
     }
 }

@@ -1,5 +1,5 @@
 //! Empty files in a partition directory whose names record what is known about the end of the log after a crash
-//! (decision 0069). They need no disk space, and they move and are deleted together with their log.
+//! (`docs/decisions/corruption.md`). They need no disk space, and they move and are deleted together with their log.
 
 use std::io;
 use std::path::Path;

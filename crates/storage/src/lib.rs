@@ -10,6 +10,7 @@
 //! - [`Log`]: the single writer of one partition's log.
 //! - [`LogReader`]: a handle for reading concurrently with the writer.
 //! - [`SyncTicket`]: a flush that can run on another thread while appends continue.
+//! - [`SegmentDeletion`]: old segments whose files can be unlinked while appends continue.
 //! - [`journal::Journal`]: the write-ahead journal that makes small batches of all logs durable with one fsync.
 //! - [`FileCache`]: the open files and loaded indexes that all logs of a broker share.
 //! - [`RecoveryReport`]: the torn tail and corruption found while opening a log.
@@ -66,6 +67,7 @@ pub mod checkpoint;
 pub mod checksummed;
 pub mod compaction;
 mod corruption;
+mod deletion;
 pub mod diverged;
 mod epoch_repair;
 pub mod epochs;
@@ -107,6 +109,7 @@ mod walk;
 pub use aborted::{AbortedError, AbortedTransaction, AbortedVersion};
 pub use check::{CheckError, check_files};
 pub use corruption::{CorruptRange, FILE_NAME as CORRUPT_RANGES_FILE};
+pub use deletion::SegmentDeletion;
 pub use error::{AppendError, ChangeError, OpenError, ReadError};
 pub use files::{DEFAULT_INDEX_BYTES, DEFAULT_OPEN_FILES, FileCache};
 pub use log::Log;

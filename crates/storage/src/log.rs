@@ -4,13 +4,13 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use chronik_env::block::BlockPool;
-use chronik_env::fs::{Disk, OpenMode, is_resource_exhausted};
+use chronik_env::fs::{OpenMode, is_resource_exhausted};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::marker::Marker;
 use chronik_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 use crate::corruption::CorruptRange;
+use crate::deletion::PendingDeletion;
 use crate::epochs::{self, EpochCache};
 use crate::error::{AppendError, ChangeError, OpenError};
 use crate::files::FileCache;
@@ -70,6 +70,7 @@ pub struct Log {
     /// The offsets of the producer snapshots that are on disk or scheduled to be written, in ascending order.
     pub(crate) snapshots: Vec<Offset>,
     pub(crate) unsynced: PendingWrites,
+    pub(crate) pending_deletion: Option<PendingDeletion>,
     pub(crate) journaled: Option<Box<JournaledBatches>>,
     pub(crate) is_suspect: bool,
 }
@@ -78,25 +79,6 @@ pub struct Log {
 const _: () = assert!(size_of::<Log>() + size_of::<Shared>() + size_of::<Segment>() <= 900);
 
 impl Log {
-    /// Opens a log like [`Log::open_in`], but with its own [`FileCache`].
-    ///
-    /// # Errors
-    ///
-    /// Returns the same errors as [`Log::open_in`].
-    #[allow(clippy::too_many_arguments)]
-    pub fn open(
-        disk: Arc<dyn Disk>,
-        dir: PathBuf,
-        topic_id: TopicId,
-        options: LogOptions,
-        checkpointed: CheckpointedOffsets,
-        last_shutdown: LastShutdown,
-        now_ms: i64,
-        pool: BlockPool,
-    ) -> Result<(Log, RecoveryReport), OpenError> {
-        Log::open_in(&FileCache::new(disk, pool), dir, topic_id, options, checkpointed, last_shutdown, now_ms)
-    }
-
     /// Opens and recovers the log in the partition directory `dir`.
     ///
     /// A missing directory yields an empty log that starts at the larger of the two `checkpointed` offsets. No files
@@ -116,9 +98,8 @@ impl Log {
         last_shutdown: LastShutdown,
         now_ms: i64,
     ) -> Result<(Log, RecoveryReport), OpenError> {
-        let mut shared = Shared::new(files.clone(), dir, options.index_interval_bytes);
+        let shared = Shared::new(files.clone(), dir, options.index_interval_bytes);
         let (opened, recovery) = recover(&shared, topic_id, &options, checkpointed, last_shutdown, now_ms)?;
-        shared.are_epochs_verified = opened.are_epochs_verified;
         shared.segments.store(Arc::new(opened.segments));
         shared.corrupt_ranges.store(Arc::new(opened.corrupt_ranges));
         shared.set_log_start(opened.log_start);
@@ -141,6 +122,7 @@ impl Log {
             producers: opened.producers,
             snapshots: opened.snapshots,
             unsynced: PendingWrites::default(),
+            pending_deletion: None,
             journaled: None,
             is_suspect: opened.is_suspect,
         };
@@ -164,9 +146,10 @@ impl Log {
         );
     }
 
-    /// Returns the log start offset, which is the first readable offset.
+    /// Returns the log start offset. Unlike [`LogReader::log_start_offset`], it passes detached segments only when
+    /// their deletion is complete, so that a crash cannot lower it.
     pub fn log_start_offset(&self) -> Offset {
-        self.shared.log_start()
+        self.pending_deletion.as_ref().map_or_else(|| self.shared.log_start(), |pending| pending.log_start)
     }
 
     /// Returns the log end offset, which is the offset of the next record to be appended.
@@ -193,6 +176,10 @@ impl Log {
     /// for deletion.
     pub fn is_failed(&self) -> bool {
         self.failed
+    }
+
+    pub(crate) fn check_not_failed(&self) -> Result<(), ChangeError> {
+        if self.failed { Err(ChangeError::Failed) } else { Ok(()) }
     }
 
     /// Returns the log's configuration.
@@ -310,25 +297,10 @@ impl Log {
         size: u64,
         now_ms: i64,
     ) -> Result<(Offset, u64), AppendError> {
-        let segment = match self.segment_for(header, size, now_ms) {
-            Ok(segment) => segment,
-            // The append can be retried, because the next attempt recreates anything that was only partly created.
-            Err(error) if is_resource_exhausted(&error) => return Err(AppendError::ResourceExhausted(error)),
-            Err(error) => {
-                self.failed = true;
-                return Err(error.into());
-            }
-        };
+        let segment = self.segment_for(header, size, now_ms).map_err(|error| self.fail_unless_exhausted(error))?;
         let file = match self.unsynced.file(segment.base_offset) {
             Some(file) => file.clone(),
-            None => match segment.file(&self.shared) {
-                Ok(file) => file,
-                Err(error) if is_resource_exhausted(&error) => return Err(AppendError::ResourceExhausted(error)),
-                Err(error) => {
-                    self.failed = true;
-                    return Err(error.into());
-                }
-            },
+            None => segment.file(&self.shared).map_err(|error| self.fail_unless_exhausted(error))?,
         };
         let position = segment.size();
         match file.write_all_at(&[&header.to_bytes(), body], position) {
@@ -353,6 +325,15 @@ impl Log {
         self.shared.set_end(header.next_offset());
         segment.publish(position + size);
         Ok((segment.base_offset, position))
+    }
+
+    fn fail_unless_exhausted(&mut self, error: io::Error) -> AppendError {
+        if is_resource_exhausted(&error) {
+            // The append can be retried, because the next attempt recreates anything that was only partly created.
+            return AppendError::ResourceExhausted(error);
+        }
+        self.failed = true;
+        error.into()
     }
 
     fn on_append(&mut self, header: &BatchHeader, body: &[u8], now_ms: i64) {
@@ -424,6 +405,17 @@ impl Log {
         let Some(segment) = segments.last().filter(|_| self.appendable) else { return true };
         let first_timestamp = self.first_timestamp.unwrap_or(header.max_timestamp);
         segment.size() > 0 && self.is_full_or_old(segment, first_timestamp, header, size, now_ms)
+    }
+
+    /// Returns whether appending the batch `header` starts a segment. No other append flushes or renames a file.
+    pub fn needs_roll(&mut self, header: &BatchHeader, now_ms: i64) -> bool {
+        let Some(segment) = self.last_segment().filter(|_| self.appendable && !self.gap_needs_sync) else {
+            return true;
+        };
+        let size = header.size().unwrap_or_default() as u64;
+        // An error is left for the append to report.
+        let loaded = segment.make_indexes_writable(&self.shared);
+        loaded.and_then(|()| self.must_roll(&segment, header, size, now_ms)).unwrap_or(true)
     }
 
     /// Returns whether Kafka's rules require a new segment for this batch, because of size, age, a full index or
@@ -584,11 +576,6 @@ impl Log {
         self.shared.files.is_exhausted() && !self.unsynced.is_empty()
     }
 
-    /// Returns whether the log has writes that have not been flushed.
-    pub fn has_unsynced(&self) -> bool {
-        !self.unsynced.is_empty()
-    }
-
     /// Advances the offset below which the log is durable, after the flush described by `ticket` has succeeded. Ignores
     /// tickets issued before the log was truncated or reset.
     pub fn complete_sync(&mut self, ticket: &SyncTicket) {
@@ -608,7 +595,7 @@ impl Log {
     /// Takes the log out of service before its directory is deleted.
     ///
     /// After this returns, flushes write no files and reads fail, because the directory name may be reused by another
-    /// topic. Blocks until a running flush has finished writing its index, snapshot and checkpoint files.
+    /// topic. Blocks until a running flush or deletion has finished changing the directory.
     pub fn abandon(&mut self) {
         self.failed = true;
         self.shared.abandon();
@@ -638,9 +625,7 @@ impl Log {
     /// Returns [`ChangeError::Failed`] if the log has failed, or [`ChangeError::Io`] if a segment or the
     /// `index-summaries` file cannot be read.
     pub fn trim_memory(&mut self, now_ms: i64) -> Result<(), ChangeError> {
-        if self.failed {
-            return Err(ChangeError::Failed);
-        }
+        self.check_not_failed()?;
         self.refresh_transactions()?;
         self.producers.expire(now_ms);
         if std::mem::replace(&mut self.idle, true) && self.unsynced.is_empty() {
@@ -667,12 +652,18 @@ impl Log {
     /// segments that are entirely below it.
     pub fn advance_log_start(&mut self, offset: Offset) {
         let offset = offset.min(self.shared.end());
-        if offset <= self.shared.log_start() {
-            return;
+        if let Some(pending) = &mut self.pending_deletion {
+            pending.log_start = pending.log_start.max(offset);
         }
-        self.shared.set_log_start(offset);
-        self.assert_invariants();
-        if self.epochs.truncate_start(offset) {
+        if offset > self.shared.log_start() {
+            self.shared.set_log_start(offset);
+            self.assert_invariants();
+            self.forget_deleted_epochs();
+        }
+    }
+
+    pub(crate) fn forget_deleted_epochs(&mut self) {
+        if self.epochs.truncate_start(self.shared.log_start()) {
             self.changed = true;
             self.publish_epochs();
             self.write_epochs();
@@ -738,9 +729,7 @@ impl Log {
     /// If the disk is full or the open file limit is reached, the log remains usable and closing can be retried. Any
     /// other I/O error fails the log. Returns [`ChangeError::Failed`] if the log has already failed.
     pub fn close(&mut self) -> Result<(), ChangeError> {
-        if self.failed {
-            return Err(ChangeError::Failed);
-        }
+        self.finish_pending_deletion()?;
         self.close_files().inspect_err(|error| self.failed |= !is_resource_exhausted(error))?;
         self.changed = false;
         Ok(())

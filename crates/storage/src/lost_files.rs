@@ -1,4 +1,5 @@
-//! Detection of the segment files that a replica of a replicated partition has lost, wholly or in part (decision 0044).
+//! Detection of the segment files that a replica of a replicated partition has lost, wholly or in part
+//! (`docs/decisions/corruption.md`).
 //!
 //! Every loss becomes a missing range. The log therefore keeps its start offset, and a read of the lost offsets fails
 //! instead of skipping them.

@@ -1,5 +1,6 @@
-//! Replaces the recent records that the only copy of a log has lost with empty batches (decision 0069). Consumers then
-//! skip their offsets, as they do after compaction, and the offsets are not assigned again.
+//! Replaces the recent records that the only copy of a log has lost with empty batches
+//! (`docs/decisions/corruption.md`). Consumers then skip their offsets, as they do after compaction, and the offsets
+//! are not assigned again.
 //!
 //! An empty batch is shorter than the lost ones, so the batches after it move to a new segment. Recovery records the
 //! ranges as corrupt first, and can therefore repeat an interrupted replacement.

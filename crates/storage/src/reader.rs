@@ -87,6 +87,9 @@ impl LogReader {
     /// Returns whether a read of `max_bytes` from offset `from` is likely to wait for the disk. For a reader near the
     /// end of a log that is being written, this needs no system call.
     pub fn is_cold(&self, from: Offset, max_bytes: usize) -> bool {
+        if self.shared.are_names_changing() {
+            return true;
+        }
         let segments = self.shared.segments.load();
         let Some(at) = segments.partition_point(|segment| segment.base_offset <= from).checked_sub(1) else {
             return false;

@@ -76,8 +76,6 @@ pub(crate) struct RecoveredLog {
     pub producers: ProducerStates,
     pub aborts: RecoveredAborts,
     pub epochs: EpochCache,
-    /// Whether `epochs` does not depend on a checkpoint file without a checksum.
-    pub are_epochs_verified: bool,
     pub corrupt_ranges: Vec<CorruptRange>,
     /// The offsets of the producer snapshots on disk, in ascending order.
     pub snapshots: Vec<Offset>,
@@ -97,8 +95,6 @@ pub(crate) struct Recoverer<'a> {
     pub corrupt_ranges: Vec<CorruptRange>,
     /// The offset below which the log is known to have been durable.
     pub durable_offset: Offset,
-    /// Whether the leader epochs do not depend on a checkpoint file without a checksum.
-    pub are_epochs_verified: bool,
     /// If set, a batch is invalid if its leader epoch is above this value or below that of an earlier batch.
     pub epoch_limit: Option<LeaderEpoch>,
     pub aborts: RecoveredAborts,
@@ -146,7 +142,6 @@ pub(crate) fn recover(
         listing,
         corrupt_ranges: Vec::new(),
         durable_offset: Offset(0),
-        are_epochs_verified: true,
         epoch_limit: None,
         aborts: RecoveredAborts::default(),
         report: RecoveryReport::default(),
@@ -180,11 +175,11 @@ fn check_topic_id(
     match (found, EpochCache::read(disk, dir, topic_id)) {
         (_, Err(CheckpointError::Io { file: path, error })) => return Err(OpenError::Io { path, error }),
         // The checksum of the leader epoch checkpoint covers the topic ID.
-        (_, Ok(Some((_, true)))) => {}
+        (_, Ok(Some(_))) => {}
         (Some(found), _) => return Err(OpenError::TopicIdMismatch { dir: dir.clone(), found, expected: topic_id }),
-        // Kafka versions before 2.8 did not write `partition.metadata`. A replica does not rely on that, because the
+        // The only copy of a partition is used even if nothing identifies its topic. A replica is not, because the
         // records of a deleted topic with the same name can have the same offsets and epochs as the leader's.
-        (None, Ok(_)) if options.replica.is_none() => {}
+        (None, Ok(None)) if options.replica.is_none() => {}
         (None, _) => {
             let reason = "the file is missing or corrupt, and no other file identifies the directory's topic";
             return Err(OpenError::Invalid { file: dir.join(partition_metadata::FILE_NAME), reason });
@@ -220,7 +215,6 @@ fn empty_log(
         producers: ProducerStates::new(options.producer_id_expiration_ms),
         aborts: RecoveredAborts::default(),
         epochs: EpochCache::default(),
-        are_epochs_verified: true,
         corrupt_ranges: Vec::new(),
         snapshots: Vec::new(),
         dir_exists,
@@ -281,8 +275,7 @@ impl Recoverer<'_> {
         }
         // The followers of a leader with wrong epochs would truncate their logs. A replica therefore treats the batches
         // whose epochs cannot be repaired as invalid.
-        let checkpointed_epoch =
-            epochs.as_ref().filter(|_| self.are_epochs_verified).map_or(LeaderEpoch::UNKNOWN, EpochCache::latest);
+        let checkpointed_epoch = epochs.as_ref().map_or(LeaderEpoch::UNKNOWN, EpochCache::latest);
         let epoch_limit = self.options.max_leader_epoch.max(checkpointed_epoch);
         if self.options.replica.is_some() && (walk.epoch_conflict || walk.epochs.latest() > epoch_limit) {
             self.epoch_limit = Some(epoch_limit);
@@ -486,7 +479,6 @@ impl Recoverer<'_> {
             producers: walk.producers,
             aborts: RecoveredAborts { files, replayed: walk.aborted, ..std::mem::take(&mut self.aborts) },
             epochs: walk.epochs,
-            are_epochs_verified: self.are_epochs_verified,
             corrupt_ranges: std::mem::take(&mut self.corrupt_ranges),
             snapshots: std::mem::take(&mut self.listing.snapshots),
             dir_exists: true,
@@ -496,14 +488,10 @@ impl Recoverer<'_> {
 
     /// Reads the leader epoch checkpoint. Returns `None` if it is missing or corrupt, in which case it is rebuilt
     /// from the log.
-    fn read_epochs(&mut self) -> Result<Option<EpochCache>, OpenError> {
+    fn read_epochs(&self) -> Result<Option<EpochCache>, OpenError> {
         match EpochCache::read(self.disk(), &self.shared.dir, self.topic_id) {
-            Ok(Some((epochs, has_checksum))) => {
-                self.are_epochs_verified = has_checksum;
-                Ok(Some(epochs))
-            }
-            Ok(None) | Err(CheckpointError::Malformed { .. } | CheckpointError::UnknownVersion { .. }) => Ok(None),
             Err(CheckpointError::Io { file: path, error }) => Err(OpenError::Io { path, error }),
+            read => Ok(read.ok().flatten()),
         }
     }
 

@@ -40,9 +40,7 @@ impl Log {
     /// Returns [`ChangeError::Failed`] if the log has already failed. An I/O error during the write fails the log,
     /// unless the cause is a full disk or the open file limit.
     pub fn repair(&mut self, range: &CorruptRange, batches: &[u8], now_ms: i64) -> Result<bool, ChangeError> {
-        if self.failed {
-            return Err(ChangeError::Failed);
-        }
+        self.finish_pending_deletion()?;
         let segments = self.shared.segments.load_full();
         let segment = segments.iter().find(|segment| segment.base_offset == range.segment);
         let Some(segment) = segment.filter(|_| self.shared.corrupt_ranges.load().contains(range)) else {

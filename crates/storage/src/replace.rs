@@ -28,7 +28,7 @@ impl Log {
     /// files.
     ///
     /// Returns `false` and leaves the log unchanged if an original segment was deleted or found corrupt, or if the log
-    /// was truncated or reset after the compaction was planned.
+    /// was truncated or reset after the compaction was planned. A pending deletion has the same effect.
     ///
     /// # Errors
     ///
@@ -36,12 +36,12 @@ impl Log {
     /// [`Log::is_failed`]). If the disk is full or the open file limit is reached before the commit, the old segments
     /// stay in place and the log remains usable.
     pub fn replace_segments(&mut self, new: CleanedSegment) -> Result<bool, ChangeError> {
-        if self.failed {
-            return Err(ChangeError::Failed);
-        }
+        self.check_not_failed()?;
         let segments = self.shared.segments.load_full();
         let same = |(current, replaced): (&Arc<Segment>, &Arc<Segment>)| Arc::ptr_eq(current, replaced);
         let at = segments.iter().position(|current| Arc::ptr_eq(current, &new.replaced[0]));
+        // A crash could bring back a detached segment, with records whose tombstones this compaction has removed.
+        let at = at.filter(|_| self.pending_deletion.is_none());
         let Some(at) = at.filter(|_| new.generation == self.shared.generation()) else {
             self.delete_cleaned_file(&new);
             return Ok(false);
@@ -114,8 +114,7 @@ impl Log {
             shared.segments.store(Arc::new(segments));
             // A concurrent read may have recorded corruption in the old segments during the replacement. Those corrupt
             // ranges no longer apply.
-            let kept = |range: &&CorruptRange| !is_replaced(&new.replaced, range);
-            shared.corrupt_ranges.rcu(|ranges| ranges.iter().filter(kept).copied().collect::<Vec<_>>());
+            shared.retain_corrupt_ranges(|range| !is_replaced(&new.replaced, range));
         }
         shared.with_summaries(|all| new.replaced.iter().for_each(|old| _ = all.remove(&old.base_offset)))?;
         self.write_transaction_indexes();

@@ -38,9 +38,7 @@ impl Log {
     /// full disk or the open file limit, in which case the log is unchanged. It is also unchanged if `offset` is above
     /// 2^60.
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset, now_ms: i64) -> Result<(), ChangeError> {
-        if self.failed {
-            return Err(ChangeError::Failed);
-        }
+        self.finish_pending_deletion()?;
         // The offset comes from another node. Appends to such a log could overflow its offsets.
         if offset > Listing::MAX_OFFSET {
             return Err(io::Error::other(format!("offset {offset} is too large to start a log")).into());

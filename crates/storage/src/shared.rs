@@ -32,11 +32,8 @@ pub(crate) struct Shared {
     pub aborted: OnceLock<Box<RwLock<AbortedList>>>,
     /// A copy of the writer's leader epoch cache, which may lag by one batch.
     pub epochs: ArcSwap<EpochCache>,
-    /// Whether the leader epoch cache is free of corruption. It is `false` if the cache was read from a checkpoint file
-    /// without a checksum.
-    pub are_epochs_verified: bool,
-    /// A lock held while a segment file is truncated. It stops the in-place repair of a corrupt leader epoch from
-    /// writing to a file position that new batches reuse.
+    /// A lock held during the in-place repair of a corrupt leader epoch. A truncation waits for it, so that the repair
+    /// cannot write to a file position that new batches reuse.
     pub truncation_lock: Mutex<()>,
     log_start: AtomicI64,
     end: AtomicI64,
@@ -69,7 +66,6 @@ impl Shared {
             corrupt_ranges: ArcSwap::default(),
             aborted: OnceLock::new(),
             epochs: ArcSwap::default(),
-            are_epochs_verified: false,
             truncation_lock: Mutex::new(()),
             log_start: AtomicI64::new(0),
             end: AtomicI64::new(0),
@@ -133,6 +129,11 @@ impl Shared {
     /// the log's files by path.
     pub fn lock_names_exclusive(&self) -> RwLockWriteGuard<'_, bool> {
         self.abandoned.write()
+    }
+
+    /// Returns whether opening a segment file would wait for a thread that replaces or deletes the log's files.
+    pub fn are_names_changing(&self) -> bool {
+        self.abandoned.is_locked_exclusive()
     }
 
     /// Returns whether the log was taken out of service for deletion, without taking a lock.
@@ -322,9 +323,12 @@ impl Shared {
         if !is_current() {
             // Another thread removed the segment concurrently. It may have cleared the segment's corrupt ranges before
             // the new ones were added above, so they are removed here.
-            self.corrupt_ranges
-                .rcu(|ranges| ranges.iter().filter(|range| !found.contains(range)).copied().collect::<Vec<_>>());
+            self.retain_corrupt_ranges(|range| !found.contains(range));
         }
+    }
+
+    pub fn retain_corrupt_ranges(&self, is_kept: impl Fn(&CorruptRange) -> bool) {
+        self.corrupt_ranges.rcu(|ranges| ranges.iter().copied().filter(&is_kept).collect::<Vec<_>>());
     }
 
     /// Returns the base offset of the segment after the one that starts at `base_offset`, or `None` for the last

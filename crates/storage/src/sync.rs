@@ -237,9 +237,9 @@ impl PendingWrites {
         self.files.iter().find(|(_, base, _)| *base == base_offset).map(|(_, _, handle)| handle.handle())
     }
 
-    /// Returns whether all segment files with unflushed data are known to have a directory entry.
-    pub fn are_files_linked(&self) -> bool {
-        self.files.iter().all(|(_, _, file)| file.handle().is_linked().unwrap_or(false))
+    /// Returns whether all segment files from offset `from` on with unflushed data are known to have a directory entry.
+    pub fn are_files_linked(&self, from: Offset) -> bool {
+        self.files.iter().all(|(_, base, file)| *base < from || file.handle().is_linked().unwrap_or(false))
     }
 
     pub fn remove_file(&mut self, base_offset: Offset) {

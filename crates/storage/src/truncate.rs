@@ -76,9 +76,7 @@ impl Log {
     /// the log has already failed. An I/O error fails the log, unless the cause is a full disk or the open file limit,
     /// in which case nothing is truncated.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<(), ChangeError> {
-        if self.failed {
-            return Err(ChangeError::Failed);
-        }
+        self.finish_pending_deletion()?;
         let log_start_offset = self.shared.log_start();
         if offset < log_start_offset {
             return Err(ChangeError::BelowLogStart { offset, log_start_offset });
@@ -228,9 +226,9 @@ impl Log {
             }
             dir_handle.sync()?;
         }
-        let truncation_guard = self.shared.truncation_lock.lock();
+        // A repair that takes the lock later finds that the segment list has changed.
+        drop(self.shared.truncation_lock.lock());
         file.set_len(point.position)?;
-        drop(truncation_guard);
         file.sync_data()?;
         self.truncate_corrupt_ranges(point, last.base_offset)?;
         self.register_snapshot(point.end);

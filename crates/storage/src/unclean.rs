@@ -2,9 +2,9 @@
 //! were last closed. Only these partitions need recovery after a crash.
 //!
 //! The first line is the version, `1`. Each partition has a line `<topic ID> <partition> <CRC-32C of the preceding
-//! text, in hex>`. The last line is `end`, which reveals a file that was truncated between two lines. Version `0` has
-//! no such line. A partition's line is durable before the first write to its log. Lines are removed only by replacing
-//! the whole file. If the file is missing or invalid, every partition is treated as unclean.
+//! text, in hex>`. The last line is `end`, which reveals a file that was truncated between two lines. A partition's
+//! line is durable before the first write to its log. Lines are removed only by replacing the whole file. If the file
+//! is missing or invalid, every partition is treated as unclean.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -22,7 +22,6 @@ use crate::partition_metadata::{decode_id, encode_id};
 pub const FILE_NAME: &str = "unclean-partitions";
 
 const VERSION: &str = "1\n";
-const VERSION_WITHOUT_END: &str = "0\n";
 const END: &str = "end\n";
 /// The maximum size in bytes of the `unclean-partitions` file, which lists the partitions to recover after a crash. It
 /// is enough for more than a million partitions. A larger file is treated as invalid.
@@ -149,7 +148,7 @@ fn encode(partitions: &Partitions) -> String {
 
 fn decode(bytes: &[u8]) -> Option<Partitions> {
     let text = std::str::from_utf8(bytes).ok()?;
-    let lines = text.strip_prefix(VERSION_WITHOUT_END).or_else(|| text.strip_prefix(VERSION)?.strip_suffix(END))?;
+    let lines = text.strip_prefix(VERSION)?.strip_suffix(END)?;
     lines.split_inclusive('\n').map(|line| decode_line(line.strip_suffix('\n')?)).collect()
 }
 
@@ -200,7 +199,7 @@ mod tests {
         let text = encode(&BTreeSet::from([key(1, 0), key(2, 99_999)]));
         let lines = "AQEBAQEBAQEBAQEBAQEBAQ 0 36368a26\nAgICAgICAgICAgICAgICAg 99999 01d5f95d\n";
         assert_eq!(text, format!("1\n{lines}end\n"));
-        assert_eq!(decode(format!("0\n{lines}").as_bytes()), Some(BTreeSet::from([key(1, 0), key(2, 99_999)])));
+        assert_eq!(decode(text.as_bytes()), Some(BTreeSet::from([key(1, 0), key(2, 99_999)])));
     }
 
     #[test]
@@ -319,7 +318,7 @@ mod tests {
             replace_file(&disk, &Path::new(DIR).join(FILE_NAME), contents).expect("write the test file");
             read(&disk)
         };
-        assert_eq!(put(b"0\n"), Some(Partitions::new()));
+        assert_eq!(put(b"0\n"), None, "file has version 0");
         assert!(put(good.as_bytes()).is_some_and(|all| all.len() == 2));
         for len in 0..good.len() {
             assert_eq!(put(&good.as_bytes()[..len]), None, "file truncated to {len} bytes");

@@ -1,4 +1,5 @@
-//! Names the certificate and the property behind a rejection, because the errors of `webpki` do not (decision 0075).
+//! Names the certificate and the property behind a rejection, because the errors of `webpki` do not
+//! (`docs/decisions/security.md`).
 //!
 //! This module only produces errors and messages. It verifies nothing, and cannot make a certificate acceptable.
 

@@ -1,4 +1,4 @@
-//! Checks that a listener's renewed stores work wherever its current ones do (decision 0022).
+//! Checks that a listener's renewed stores work wherever its current ones do (`docs/decisions/security.md`).
 //!
 //! A check applies only if the current stores pass it, so a listener that is already broken accepts any repair.
 

@@ -61,15 +61,12 @@ pub(crate) fn read_optional(store: &Option<Store>, disk: &dyn Disk) -> Result<Op
 ///
 /// Fails if the store cannot be parsed or decrypted, or lacks a supported key or certificate.
 pub(crate) fn identity(store: &Store, bytes: &[u8]) -> Result<Identity, TlsError> {
-    let identity = read(store, bytes).and_then(|contents| contents.identity.ok_or(StoreError::NoKey));
-    let check = |identity: Identity| {
-        let problem = explain::unusable_leaf(identity.chain.first().ok_or(StoreError::NoChain)?);
-        match problem {
-            Some(problem) => Err(StoreError::UnsupportedCertificate(problem)),
-            None => Ok(identity),
-        }
-    };
-    identity.and_then(check).map_err(|reason| store_error(store, reason))
+    let error = |reason| store_error(store, reason);
+    let identity = read(store, bytes).map_err(error)?.identity.ok_or_else(|| error(StoreError::NoKey))?;
+    match explain::unusable_leaf(identity.chain.first().ok_or_else(|| error(StoreError::NoChain))?) {
+        Some(problem) => Err(error(StoreError::UnsupportedCertificate(problem))),
+        None => Ok(identity),
+    }
 }
 
 impl Identity {

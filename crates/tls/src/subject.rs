@@ -1,8 +1,6 @@
 //! Formats a certificate's subject as Java does (RFC 2253), for example `CN=alice,OU=x,O=y`. The result must match
 //! exactly, because ACLs use it as the principal name.
 
-use std::fmt::Write as _;
-
 use x509_parser::asn1_rs::{Any, Tag, ToDer};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
@@ -41,11 +39,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     Some(match name.zip(text(value)) {
         Some((name, text)) => format!("{name}={}", escaped(&text)),
         None => {
-            let mut hex = String::new();
-            value.to_der_vec().ok()?.iter().for_each(|byte| {
-                // Writing to a string cannot fail.
-                let _ = write!(hex, "{byte:02x}");
-            });
+            let hex: String = value.to_der_vec().ok()?.iter().map(|byte| format!("{byte:02x}")).collect();
             format!("{}=#{hex}", name.unwrap_or(&id))
         }
     })

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
@@ -21,7 +21,7 @@ use x509_parser::x509::X509Version;
 use chronik_config::ClientAuth;
 
 use crate::explain;
-use crate::version_1::V1Certificate;
+use crate::version_1::{V1Certificate, verify_tls12_signature, verify_tls13_signature};
 
 /// The trusted CAs, directly trusted certificates and revocations from a truststore.
 #[derive(Debug)]
@@ -51,7 +51,8 @@ impl TrustedCertificates {
             let serials = list.iter_revoked_certificates().map(|entry| entry.serial().to_bytes_be());
             trusted.revoked.extend(serials.map(|serial| (list.issuer().as_raw().to_vec(), serial)));
         }
-        let [mut roots, mut all] = [RootCertStore::empty(), RootCertStore::empty()];
+        let mut roots = RootCertStore::empty();
+        let mut all = RootCertStore::empty();
         for certificate in &certificates {
             all.add(certificate.clone()).ok()?;
             if is_ca(certificate) && !trusted.is_revoked(certificate) {
@@ -197,11 +198,7 @@ impl ServerCertVerifier for ServerVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match V1Certificate::parse(certificate) {
-            Some(v1) => v1.verify_tls12_signature(message, signature, &self.algorithms),
-            None => verify_tls12_signature(message, certificate, signature, &self.algorithms),
-        }
-        .map_err(|error| explain::rejection(error, certificate, &[], &[]))
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -210,11 +207,7 @@ impl ServerCertVerifier for ServerVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match V1Certificate::parse(certificate) {
-            Some(v1) => v1.verify_tls13_signature(message, signature, &self.algorithms),
-            None => verify_tls13_signature(message, certificate, signature, &self.algorithms),
-        }
-        .map_err(|error| explain::rejection(error, certificate, &[], &[]))
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -289,11 +282,7 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match V1Certificate::parse(certificate) {
-            Some(v1) => v1.verify_tls12_signature(message, signature, &self.algorithms),
-            None => verify_tls12_signature(message, certificate, signature, &self.algorithms),
-        }
-        .map_err(|error| explain::rejection(error, certificate, &[], &[]))
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -302,11 +291,7 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match V1Certificate::parse(certificate) {
-            Some(v1) => v1.verify_tls13_signature(message, signature, &self.algorithms),
-            None => verify_tls13_signature(message, certificate, signature, &self.algorithms),
-        }
-        .map_err(|error| explain::rejection(error, certificate, &[], &[]))
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -4,13 +4,15 @@
 //! certificates. They have no extensions, so only the validity period and the signature are checked.
 
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::{CertificateError, DigitallySignedStruct, Error};
 use webpki::RawPublicKeyEntity;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::X509Version;
+
+use crate::explain;
 
 pub(crate) struct V1Certificate<'a>(X509Certificate<'a>);
 
@@ -52,33 +54,42 @@ impl<'a> V1Certificate<'a> {
         if is_issued { Ok(()) } else { Err(CertificateError::UnknownIssuer.into()) }
     }
 
-    pub(crate) fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        signed: &DigitallySignedStruct,
-        algorithms: &WebPkiSupportedAlgorithms,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let scheme_algorithms = algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
-        match scheme_algorithms
-            .is_some_and(|(_, algorithms)| is_valid_signature(&self.0, algorithms, message, signed.signature()))
-        {
-            true => Ok(HandshakeSignatureValid::assertion()),
-            false => Err(CertificateError::BadSignature.into()),
-        }
-    }
-
-    pub(crate) fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        signed: &DigitallySignedStruct,
-        algorithms: &WebPkiSupportedAlgorithms,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature_with_raw_key(message, &self.public_key(), signed, algorithms)
-    }
-
     pub(crate) fn public_key(&self) -> SubjectPublicKeyInfoDer<'a> {
         self.0.tbs_certificate.subject_pki.raw.into()
     }
+}
+
+/// Verifies a TLS 1.2 handshake signature by a certificate of any version.
+pub(crate) fn verify_tls12_signature(
+    message: &[u8],
+    certificate: &CertificateDer<'_>,
+    signed: &DigitallySignedStruct,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> Result<HandshakeSignatureValid, Error> {
+    match V1Certificate::parse(certificate) {
+        Some(v1) => match algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme) {
+            Some((_, algorithms)) if is_valid_signature(&v1.0, algorithms, message, signed.signature()) => {
+                Ok(HandshakeSignatureValid::assertion())
+            }
+            _ => Err(CertificateError::BadSignature.into()),
+        },
+        None => crypto::verify_tls12_signature(message, certificate, signed, algorithms),
+    }
+    .map_err(|error| explain::rejection(error, certificate, &[], &[]))
+}
+
+/// Verifies a TLS 1.3 handshake signature by a certificate of any version.
+pub(crate) fn verify_tls13_signature(
+    message: &[u8],
+    certificate: &CertificateDer<'_>,
+    signed: &DigitallySignedStruct,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> Result<HandshakeSignatureValid, Error> {
+    match V1Certificate::parse(certificate) {
+        Some(v1) => crypto::verify_tls13_signature_with_raw_key(message, &v1.public_key(), signed, algorithms),
+        None => crypto::verify_tls13_signature(message, certificate, signed, algorithms),
+    }
+    .map_err(|error| explain::rejection(error, certificate, &[], &[]))
 }
 
 /// Returns whether `signature` is a valid signature of `message` by the key of `signer`, under any of `algorithms`.

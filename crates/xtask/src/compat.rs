@@ -173,7 +173,7 @@ fn run_suite(dir: &Path, options: &Options, suite: &str, tests: &[Test]) -> Resu
 fn binary(path: Option<&Path>) -> Result<PathBuf, Failed> {
     match path {
         Some(path) => fs::canonicalize(path).map_err(|e| failed(path, &e)),
-        None => system::optimized_broker("release"),
+        None => system::release_broker(),
     }
 }
 

@@ -24,9 +24,9 @@ fn pages() -> Result<Vec<Page>, Failed> {
 /// Writes every generated page and chart.
 pub fn write() -> Result<(), Failed> {
     pages()?.iter().try_for_each(write_page)?;
-    // xtask links no Chronik crate, so that it compiles quickly. Tests in the broker and config crates write and
-    // check the pages that list the Kafka APIs and the settings.
-    run(cargo(&["test", "--quiet", "--lib", "reference_page"]).env("WRITE_PAGE", "1"))
+    // xtask links no Chronik crate, so that it compiles quickly. Tests in those crates write and check the reference
+    // pages.
+    run(cargo(&["test", "--quiet", "--lib", "--bin=chronik", "--test=wire", "reference_page"]).env("WRITE_PAGE", "1"))
 }
 
 /// Returns one message for each stale generated file, broken link, page that is missing from the book, and fault

@@ -46,9 +46,6 @@ pub struct Chaos {
     /// Secure the nodes with `chronik secure init`
     #[arg(long)]
     secure: bool,
-    /// Start with this older binary and perform a rolling upgrade first
-    #[arg(long, value_name = "BINARY")]
-    previous: Option<std::path::PathBuf>,
     /// Inject only the faults whose name contains this text
     #[arg(long, value_name = "TEXT")]
     fault: Option<String>,
@@ -67,7 +64,7 @@ pub fn nightly(options: &Nightly) -> Result<(), Failed> {
     let seed = options.seed.unwrap_or_else(random_seed);
     println!("seed {seed}: repeat this run with `cargo xtask nightly --seed {seed}`");
     let seeds = Simulation { seeds: Some(10_000), first: Some(seed.into()), replay: None };
-    let chaos = |secure| chaos(&Chaos { minutes: 15, seed: Some(seed), secure, previous: None, fault: None });
+    let chaos = |secure| chaos(&Chaos { minutes: 15, seed: Some(seed), secure, fault: None });
     let result = steps::run(&[
         Step::new("build", &system::build),
         Step::new("sim", &|| simulate(&seeds)).after("build"),
@@ -112,11 +109,6 @@ pub fn chaos(options: &Chaos) -> Result<(), Failed> {
     args.push(format!("--seed={}", options.seed.unwrap_or_else(random_seed)));
     args.extend(options.secure.then(|| "--secure".to_owned()));
     args.extend(options.fault.iter().map(|text| format!("--fault={text}")));
-    if let Some(binary) = &options.previous {
-        // pytest runs in another directory.
-        let binary = binary.canonicalize().map_err(|e| Failed(format!("{}: {e}", binary.display())))?;
-        args.push(format!("--previous={}", binary.display()));
-    }
     system::run(&args)
 }
 
@@ -130,18 +122,18 @@ pub fn bank(args: &[String]) -> Result<(), Failed> {
     system::run(&[&long_tests("system/bank"), args].concat())
 }
 
-/// Measures how the largest requests of every API affect a well-behaved client of the `dist` build.
+/// Measures how the largest requests of every API affect a well-behaved client of the release build.
 pub fn worst_case_requests() -> Result<(), Failed> {
     let mut command = cargo(&["test", "--quiet", "--test", "wire", "--", "--nocapture", "--ignored", "worst_case::"]);
     command.arg("--test-threads=1");
-    run(command.env("CHRONIK_BIN", system::optimized_broker("dist")?))
+    run(command.env("CHRONIK_BIN", system::release_broker()?))
 }
 
-/// Runs a pytest file that measures the `dist` build. `args` are passed to pytest.
+/// Runs a pytest file that measures the release build. `args` are passed to pytest.
 pub fn measure(file: &str, args: &[String]) -> Result<(), Failed> {
     let mut all = long_tests(file);
     if system::needs_broker(args) {
-        all.push(format!("--broker={}", system::optimized_broker("dist")?.display()));
+        all.push(format!("--broker={}", system::release_broker()?.display()));
     }
     system::run(&[&all, args].concat())
 }
@@ -167,12 +159,12 @@ fn benchmark_clients(args: &[String]) -> Option<&'static [&'static str]> {
     }
 }
 
-/// Benchmarks the `dist` build, unless `args` name a binary, against Apache Kafka.
+/// Benchmarks the release build, unless `args` name a binary, against Apache Kafka.
 pub fn bench(args: &[String]) -> Result<(), Failed> {
     let mut command = cargo(&["run", "--quiet", "--release", "--package", "chronik-bench", "--"]);
     command.args(args);
     if !args.iter().any(|arg| arg.starts_with("--chronik") || arg == "--help") {
-        command.arg("--chronik").arg(system::optimized_broker("dist")?);
+        command.arg("--chronik").arg(system::release_broker()?);
     }
     if let Some(names) = benchmark_clients(args) {
         let clients = output(python::test_tool("python")?.args(["-m", "system.harness.programs"]).args(names))?;

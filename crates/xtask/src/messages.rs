@@ -1,5 +1,5 @@
 //! Generates `crates/protocol/src/messages` from the schemas in Apache Kafka's jars, and records the test vectors for
-//! those messages with Kafka's own classes (decision 0051).
+//! those messages with Kafka's own classes (`docs/decisions/protocol.md`).
 
 mod render;
 mod schema;

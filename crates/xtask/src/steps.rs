@@ -83,7 +83,8 @@ impl BackgroundStep {
 /// Starts the steps in order, and waits for all of them. The error lists every step that failed.
 pub fn run<'a>(steps: impl IntoIterator<Item = &'a Step<'a>>) -> Result<(), Failed> {
     let run_start = Instant::now();
-    let (mut rows, mut background): (Vec<Row>, Vec<BackgroundStep>) = (Vec::new(), Vec::new());
+    let mut rows: Vec<Row> = Vec::new();
+    let mut background: Vec<BackgroundStep> = Vec::new();
     for step in steps {
         // Output is printed only between steps, so that it does not mix with that of another step.
         let is_due = |other: &mut BackgroundStep| other.thread.is_finished() || step.needs == Some(other.name);

@@ -18,10 +18,10 @@ pub fn test_broker() -> PathBuf {
     target_dir().join("debug").join("chronik")
 }
 
-/// Builds the broker with the Cargo profile `release` or `dist`, and returns its path.
-pub fn optimized_broker(profile: &str) -> Result<PathBuf, Failed> {
-    run::run(&mut cargo(&["build", "--locked", "--profile", profile, "--package", "chronik"]))?;
-    Ok(target_dir().join(profile).join("chronik"))
+/// Builds the broker with the `release` profile, and returns its path.
+pub fn release_broker() -> Result<PathBuf, Failed> {
+    run::run(&mut cargo(&["build", "--locked", "--release", "--package", "chronik"]))?;
+    Ok(target_dir().join("release").join("chronik"))
 }
 
 /// Returns a pytest command that tests `broker`. A `--broker=PATH` in the arguments that the caller adds overrides it.

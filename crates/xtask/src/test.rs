@@ -1,4 +1,4 @@
-//! The steps of `cargo xtask test`. `docs/testing.md` describes them.
+//! The steps of `cargo xtask test`. `docs/internals/testing.md` describes them.
 
 use std::process::Command;
 
@@ -167,9 +167,9 @@ mod tests {
 
     #[test]
     fn every_step_is_documented() {
-        let page = run::read(&root().join("docs/testing.md")).unwrap();
+        let page = run::read(&root().join("docs/internals/testing.md")).unwrap();
         for step in all_steps() {
-            assert!(page.contains(&format!("| `{}` |", step.name)), "{} is missing from docs/testing.md", step.name);
+            assert!(page.contains(&format!("| `{}` |", step.name)), "{} is missing from testing.md", step.name);
         }
     }
 }

@@ -10,7 +10,6 @@ use crate::run::{Failed, files_with_extension, read, root};
 
 /// The Chronik crates that each crate may depend on (see ARCHITECTURE.md). Development crates are exempt.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
-    ("allocator", &[]),
     ("env", &[]),
     ("protocol", &[]),
     ("config", &["security"]),
@@ -42,7 +41,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("http-api", &["broker", "client", "config", "env", "metadata", "protocol", "security", "admin"]),
     ("console", &[]),
     ("cli", &["client", "config", "env", "metadata", "protocol", "security", "storage", "admin"]),
-    ("chronik", &["allocator", "http-api", "broker", "cli", "config", "console", "env", "tls"]),
+    ("chronik", &["http-api", "broker", "cli", "config", "console", "env", "tls"]),
 ];
 /// Development crates, which are not part of the released binary.
 const DEVELOPMENT: &[&str] = &["bench", "sim", "xtask"];
@@ -73,7 +72,7 @@ const BANNED: &[&str] = &[
 /// variables before the I/O abstraction `Env` exists.
 const COMPOSITION_ROOT: &str = "chronik";
 /// The only file of the broker that may match on the API of a request, because it runs before dispatch. Any other rule
-/// for an API belongs in its definition (decision 0053).
+/// for an API belongs in its definition (`docs/decisions/protocol.md`).
 const SASL_EXCHANGE: &str = "crates/broker/src/network/authentication/sasl.rs";
 /// The broker modules that only group other modules, which are layered in turn.
 const MODULE_GROUPS: &[&str] = &["server", "kafka", "cluster", "access", "limits", "context"];

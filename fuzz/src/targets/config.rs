@@ -63,7 +63,7 @@ broker.rack=r\\u00e4ck \\uD83D\\uDE00
 ";
 const TOPIC: &str = "cleanup.policy=compact,delete\nretention.ms=-1\nsegment.bytes=1048576\ncompression.type=zstd\n";
 const META: &str =
-    "version=1\ncluster.id=AAECAwQFBgcICQoLDA0ODw\nnode.id=1\ndirectory.id=EBESExQVFhcYGRobHB0eHw\nchronik.format=1\n";
+    "version=1\ncluster.id=AAECAwQFBgcICQoLDA0ODw\nnode.id=1\ndirectory.id=EBESExQVFhcYGRobHB0eHw\nchronik.format=2\n";
 const DYNAMIC: &str =
     "message.max.bytes=1000000\nmax.connections=5\nlog.cleaner.threads=2\nunclean.leader.election.enable=true\n";
 

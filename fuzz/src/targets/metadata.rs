@@ -168,7 +168,7 @@ pub(super) fn records() -> Vec<Record> {
     let unset = Config { value: None, ..config.clone() };
     vec![
         Record::ClusterCreated(ClusterCreated { cluster_id: "AAECAwQFBgcICQoLDA0ODw".into(), created_ms: 1 }),
-        Record::FeatureLevel(FeatureLevel { level: 1 }),
+        Record::FeatureLevel(FeatureLevel { level: 6 }),
         Record::ControllerElected(ControllerElected { controller_id: 1, elected_ms: 2, reason: "r".into() }),
         Record::FinalizedFeature(FinalizedFeature { name: "group.version".into(), level: 0 }),
         Record::QuorumMember(QuorumMember {

@@ -212,7 +212,7 @@ async fn exercise(disk: &SimDisk, shutdown: LastShutdown, recovery_point: Offset
         Err(error) => return drop(error.to_string()),
     };
     let ids = ProducerIds { broker_id: 1, next_producer_id: 7_000_000 };
-    let offset = commit(&log, vec![Record::ProducerIds(ids), Record::FeatureLevel(FeatureLevel { level: 1 })]).await;
+    let offset = commit(&log, vec![Record::ProducerIds(ids), Record::FeatureLevel(FeatureLevel { level: 6 })]).await;
     let hash = log.image().hash();
     let epoch = log.leader().epoch;
     assert_eq!(log.image().offset(), offset);

@@ -85,7 +85,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
             rejoining_nodes: vec![BrokerId(3)],
         }),
         is_copy: false,
-        supported_level: 1,
+        supported_level: 6,
         cluster_level: 0,
         cluster_created_ms: None,
         is_broker_only: false,

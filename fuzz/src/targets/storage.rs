@@ -19,7 +19,7 @@ use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId};
 use chronik_storage::compaction::CompactionOptions;
 use chronik_storage::unclean::{self, UncleanPartitions};
 use chronik_storage::{
-    AppendError, CheckpointedOffsets, LastShutdown, Log, LogReader, OpenError, ReadError, checkpoint,
+    AppendError, CheckpointedOffsets, FileCache, LastShutdown, Log, LogReader, OpenError, ReadError, checkpoint,
 };
 
 use super::split_control;
@@ -102,7 +102,8 @@ fn check_unclean_partitions(disk: &SimDisk) {
 
 fn open(disk: &SimDisk, checkpointed: CheckpointedOffsets, shutdown: LastShutdown) -> Option<Log> {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    match Log::open(disk, log_dir(), TOPIC_ID, options(), checkpointed, shutdown, NOW_MS, BlockPool::default()) {
+    let cache = FileCache::new(disk, BlockPool::default());
+    match Log::open_in(&cache, log_dir(), TOPIC_ID, options(), checkpointed, shutdown, NOW_MS) {
         Ok((log, _)) => Some(log),
         // The simulated disk injects no faults, so the only acceptable I/O error is a file that exceeds its size limit.
         Err(OpenError::Io { path, error }) if error.kind() != io::ErrorKind::FileTooLarge => {

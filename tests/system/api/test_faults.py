@@ -136,21 +136,3 @@ def test_brokers_show_dedicated_controllers_which_refuse_the_api(binary, work):
             api.produce(f"t{node.number}", {"partition": 0}, {"partition": 1})
             assert len(api.get("topics", f"t{node.number}", "records")["records"]) == 2
             api.wait_for(f"/topics/t{node.number}", lambda topic: topic["records"] == 2)
-
-
-def test_cluster_at_feature_level_4_serves_only_local_figures(start_cluster):
-    cluster = start_cluster(nodes=3, settings={"metadata.feature.level.max": 4})
-    api = Api(cluster[2].http)
-    api.call("POST", "/topics", {"name": "created"})
-    for topic, node in (("local", cluster[2]), ("remote", cluster[3])):
-        reference.create_topic_on(cluster, topic, [node])
-    api.produce("local", {"value": "v"})
-    api.wait_for("/topics/local", lambda topic: topic["records"] == 1)
-    assert api.get("topics", "remote")["records"] is None
-    reason = api.get("topics", "remote", "records")["unavailable"]["0"]
-    assert "feature level 5" in reason and "advertised.listeners" not in reason
-    problems = "; ".join(each["summary"] for each in api.get("cluster")["health"]["problems"])
-    assert "below feature level 5" in problems and "unreachable" not in problems
-    reasons = api.column("unreachable_reason", "nodes")
-    assert reasons[1] is None and all("feature level 5" in reasons[index] for index in (0, 2))
-    assert not [line for node in cluster for line in node.log_lines("inter-node request")]

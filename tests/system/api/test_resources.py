@@ -310,6 +310,7 @@ def test_reassignment_and_drain_show_their_progress(start_cluster):
     assert flags == {1: (False, True, True), 2: (True, False, False)}
     counts = api.get("cluster")["partitions"]
     assert (counts["reassigning"], counts["under_replicated"]) == (1, 0)
+    assert api.items("topics", "moved", "partitions", unhealthy="true") == []
     cluster.cli("node", "drain", "1", "--throttle", "1000000000", "--timeout", f"{TIMEOUT_S}s")
     api.wait_for("/reassignments", lambda page: page["total"] == 0)
     nodes = [(node["is_drained"], node["replicas"]) for node in api.items("nodes")]

@@ -59,7 +59,8 @@ class Flink(App):
         (path,) = self.checkpoints.glob(f"*/chk-{checkpoint}")
         self.job = self.start_job("flink-again", {"execution.state-recovery.path": path.as_uri()})
         self.wait_for_progress()
-        # Flink only logs a rejected commit. Apache Kafka can reject the repeated commit (decision 0052).
+        # Flink only logs a rejected commit. Apache Kafka can reject the repeated commit
+        # (`docs/decisions/transactions.md`).
         errors = self.job.log_lines("ERROR KafkaCommitter")
         assert self.cluster.apache or not errors, f"a commit was rejected: {errors[0]}"
 

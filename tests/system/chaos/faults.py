@@ -9,7 +9,6 @@ import shutil
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
@@ -79,10 +78,9 @@ def kill_all(scenario: Scenario) -> None:
     scenario.cluster.start()
 
 
-def rolling_restart(scenario: Scenario, binary: Path | None = None) -> None:
+def rolling_restart(scenario: Scenario) -> None:
     for node in scenario.cluster:
         node.stop()
-        node.binary = binary or node.binary
         node.start()
 
 

@@ -4,13 +4,12 @@ import logging
 import random
 import time
 from collections.abc import Iterable, Iterator
-from pathlib import Path
 
 import pytest
 
 from system.chaos.conftest import DEFAULT_MINUTES
 from system.chaos.consistency import ensure_group_is_stable, eventually
-from system.chaos.faults import FAULTS, Fault, inject_random_faults, rolling_restart
+from system.chaos.faults import FAULTS, Fault, inject_random_faults
 from system.chaos.metadata_load import MetadataLoad
 from system.chaos.relay import RelayWorker
 from system.chaos.scenario import Scenario
@@ -62,7 +61,7 @@ def faults(option, unsupported, subtests) -> list[Fault]:
 
 
 @pytest.fixture
-def run_faults(start_cluster, binary, option, unsupported, caplog):
+def run_faults(start_cluster, option, unsupported, caplog):
     # kafka-python would log every lost connection.
     caplog.set_level(logging.CRITICAL + 1, "kafka")
 
@@ -70,7 +69,6 @@ def run_faults(start_cluster, binary, option, unsupported, caplog):
         cluster = start_cluster(
             nodes=3,
             settings=SHORT_TIMEOUTS | SMALL_DISK,
-            binary=Path(option("previous", binary)).resolve(),
             secure=option("secure"),
             namespaces=not unsupported["namespaces"],
             disk=None if unsupported["disks"] else (Ext4Disk, 1024),
@@ -86,8 +84,6 @@ def run_faults(start_cluster, binary, option, unsupported, caplog):
                 RelayWorker(records, client, command, kind)
         with MetadataLoad(cluster) as metadata, records:
             scenario = Scenario(metadata, records, within_s)
-            if option("previous"):
-                print("rolling upgrade:", scenario.round(lambda s: rolling_restart(s, binary), True, random.Random(0)))
             for number, fault in enumerate(faults):
                 print(f"{time.strftime('%X')} {fault.name}: ", end="", flush=True)
                 # Each fault has its own RNG, so that its choices do not depend on the timing of earlier faults.

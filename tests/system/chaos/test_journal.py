@@ -1,4 +1,4 @@
-"""A power loss that is combined with a corrupt journal or a full disk (decision 0069)."""
+"""A power loss that is combined with a corrupt journal or a full disk (`docs/decisions/corruption.md`)."""
 
 import re
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Tests that replication and failover keep their guarantees with the default settings (decision 0067)."""
+"""Tests that replication and failover keep their guarantees by default (`docs/decisions/failover.md`)."""
 
 import re
 import shutil

@@ -182,10 +182,10 @@ def test_sums_over_the_nodes_are_correct(prometheus: Prometheus) -> None:
 
 def test_reference_lists_every_metric_with_its_source(cluster: Cluster) -> None:
     reference = (TESTS.parent / "docs" / "reference" / "metrics.md").read_text()
-    rows = re.findall(r"^\| `(\w+)` \| (\w+) \|.*\| (Node|Leader|Controller) \|", reference, re.MULTILINE)
+    rows = re.findall(r"^\| `(\w+)`[^|]*\| (\w+) \| (Node|Leader|Controller) \|", reference, re.MULTILINE)
     texts = scrape(cluster)
     families = Counter(family for text in texts for family in re.findall(r"^# TYPE (\w+) (\w+)", text, re.MULTILINE))
-    assert families == {(name, kind.lower()): 1 if scope == "Controller" else 3 for name, kind, scope in rows}
+    assert families == {(name, kind): 1 if scope == "Controller" else 3 for name, kind, scope in rows}
     series = Counter(line.rpartition(" ")[0] for text in texts for line in text.splitlines())
     for name in (name for name, _, scope in rows if scope == "Leader"):
         assert {count for each, count in series.items() if each.startswith(name + "{")} == {1}, name

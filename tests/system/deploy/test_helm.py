@@ -98,6 +98,7 @@ def test_one_node_grows_into_three(kubernetes, terminal):
     terminal.run(f"{INSTALL} --set replicas=1; {WAIT}; {CLI} topic create {TOPIC} -p 3")
     with load(terminal, {"bootstrap.servers": f"chronik.{DOMAIN}:9092"}):
         terminal.run(f"{INSTALL} --set replicas=3; {WAIT}; {CLI} topic alter --all --replication-factor 3")
+        terminal.wait_for(f"{CLI} partition reassignments --wait 1s")
         terminal.wait_for(f"{CLI} node safe-to-stop 0 && {CLI} cluster status")
     assert terminal.run(f"{CLI} node list").count("voter") == 3
 

@@ -34,7 +34,7 @@ def run(project: Path, work: Path, *command: str) -> str:
 def test_guide_shows_the_current_example_files() -> None:
     guide = (ROOT / "docs/guides/test-applications.md").read_text()
     shown = dict(re.findall(r"^`examples/(\S+)`:\n\n```\w+\n(.*?)^```$", guide, re.MULTILINE | re.DOTALL))
-    patterns = ("pytest/*.py", "junit/src/**/*.java", "go/*.go", "rust/Cargo.toml", "rust/tests/*.rs")
+    patterns = ("pytest/*.py", "junit/src/**/ContainerTest.java")
     files = [file for pattern in patterns for file in EXAMPLES.glob(pattern)]
     assert files
     assert shown == {str(file.relative_to(EXAMPLES)): file.read_text() for file in files}

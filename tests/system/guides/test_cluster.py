@@ -26,4 +26,4 @@ def test_guide(guide, hosts):
         hosts[number].start(join.replace("10.0.0.2", f"10.0.0.{number}"))
     hosts.wait_until_ready(2, 3)
     guide.run("--replication-factor 3")
-    guide.terminal.wait_for("chronik cluster status")
+    guide.terminal.wait_for("chronik partition reassignments --wait 1s && chronik cluster status")

@@ -55,6 +55,7 @@ def test_guide(guide, kubernetes, terminal):
         guide.run("replicas=4")
         terminal.wait_for(f"{CLI} cluster status")
         terminal.wait_for(f"ls {kubernetes.running()['chronik-3'].volumes['data']}/node/orders-*")
+        terminal.wait_for(f"{CLI} partition reassignments --wait 1s")
         guide.run("node remove 3")
         assert kubernetes.running() == before, "scaling must not restart a pod"
 

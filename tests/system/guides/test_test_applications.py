@@ -1,4 +1,4 @@
-"""Follows the guide to testing applications. `system/examples` runs the projects that it shows."""
+"""Follows the guide to testing applications. `system/examples` runs the projects that it names."""
 
 import json
 

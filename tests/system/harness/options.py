@@ -18,7 +18,7 @@ PARAMETERS: dict[str, tuple[type, str]] = {
     "rounds": (int, "number of crash cycles, or of rounds of a measurement"),
     "rate": (int, "records per second per producer, transfers per second, or new flood connections per second"),
     "fault": (str, "chaos, corruption: inject only the faults whose name contains this text"),
-    "previous": (str, "an older binary, which chaos upgrades to --broker first and console cost compares with"),
+    "previous": (str, "an older binary, which console cost compares with"),
     "within": (float, "chaos, corruption: seconds allowed for the nodes to converge after a fault"),
     "clusters": (int, "corruption: clusters that run in parallel for each kind of stop"),
     "partitions": (int, "failover: number of partitions"),
@@ -47,7 +47,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     add("--set", action="append", default=[], metavar="KEY=VALUE", help="override a broker setting")
     add("--secure", action="store_true", help="chaos, apps, measurements: secure the nodes with `chronik secure init`")
     add("--apache", action="store_true", help="apps, failover: run against Apache Kafka, for comparison")
-    add("--record", action="store_true", help="console cost: store the results in docs/data")
     for name, (kind, description) in PARAMETERS.items():
         add(f"--{name}", type=kind, help=description)
 

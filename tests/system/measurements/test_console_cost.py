@@ -26,7 +26,6 @@ from system.harness.produce import wait_for_acks
 from system.harness.programs import Programs, require
 from system.harness.raw_client import first_partition
 from system.harness.usage import cpu_seconds, resident_mib
-from system.measurements.figures import Figures
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(0)]
 
@@ -54,10 +53,6 @@ SETUP_TIMEOUT_S = 600
 def test_console_cost(start_cluster, option, programs, binary: Path, work: Path):
     count, nodes, rounds = option("topics", 10_000), option("nodes", 1), option("rounds", 3)
     previous = option("previous")
-    options = {"topics": option("topics"), "nodes": option("nodes"), "rounds": option("rounds")}
-    options["previous"] = previous and "BINARY"
-    arguments = "".join(f" --{name}={value}" for name, value in options.items() if value)
-    figures = Figures(f"cargo xtask console-cost{arguments}", rounds)
 
     # Most of an idle node's resident memory is its executable. The kernel maps megabytes more of a file that was
     # written recently than of one that it reads from disk, so both builds run from new copies.
@@ -73,17 +68,20 @@ def test_console_cost(start_cluster, option, programs, binary: Path, work: Path)
 
     if previous:
         empty = [start_cluster(nodes, binary=each.binary, start=False) for each in (old, cluster)]
-        compare(figures, {"no data": empty, f"{count:,} topics and groups": [old, cluster]}, rounds)
+        compare({"no data": empty, f"{count:,} topics and groups": [old, cluster]}, rounds)
 
     cluster.start()
     cluster.wait_until("the cluster is healthy", lambda: get(cluster[1], "/cluster")["health"]["severity"] == "healthy")
     first_ms = [request_ms(cluster[1], path) for path in ("/topics", "/groups")]
-    figures.add("First `/topics` and first `/groups` after a restart", "{:.0f} and {:.0f} ms".format(*first_ms))
-    measure_console(figures, cluster, programs, rounds)
+    print_figure("First `/topics` and first `/groups` after a restart", "{:.0f} and {:.0f} ms".format(*first_ms))
+    measure_console(cluster, programs, rounds)
     latencies.sample()
-    latencies.report(figures)
-    if option("record"):
-        figures.record("console")
+    latencies.report()
+
+
+def print_figure(label: str, result: str, goal: str = "", is_met: bool = True) -> None:
+    goal_text = goal if is_met else f"{goal} (missed)"
+    print(f"{label}: {result}" + (f"; goal: {goal_text}" if goal else ""), flush=True)
 
 
 def populate(cluster: Cluster, count: int) -> None:
@@ -143,11 +141,11 @@ class ListLatencies:
                 for latencies, query in ((self.uncached, number), (self.cached, number + 1)):
                     latencies[path].append(request_ms(self.node, f"{path}?{queries[query % len(queries)]}"))
 
-    def report(self, figures: Figures) -> None:
+    def report(self) -> None:
         for path in LISTS:
             uncached, cached = ([percentile(each[path], p) for p in (50, 99)] for each in (self.uncached, self.cached))
             result = "{:.1f} and {:.1f} ms; cached, {:.1f} and {:.1f} ms".format(*uncached, *cached)
-            figures.add(f"`GET {path}`, p50 and p99", result, "p99 under 100 ms", max(uncached[1], cached[1]) < 100)
+            print_figure(f"`GET {path}`, p50 and p99", result, "p99 under 100 ms", max(uncached[1], cached[1]) < 100)
 
 
 def cpu_percent(clusters: Sequence[Cluster], window_s: float) -> list[float]:
@@ -161,7 +159,7 @@ def cpu_percent(clusters: Sequence[Cluster], window_s: float) -> list[float]:
     return [100 * (end - start) / window_s for start, end in zip(before, used_s())]
 
 
-def compare(figures: Figures, pairs: dict[str, list[Cluster]], rounds: int) -> None:
+def compare(pairs: dict[str, list[Cluster]], rounds: int) -> None:
     """Compares the startup and the idle state of pairs of stopped clusters: the previous binary's and the new one's."""
     clusters = [cluster for pair in pairs.values() for cluster in pair]
     samples: dict[tuple[str, Cluster], list[float]] = defaultdict(list)
@@ -185,14 +183,14 @@ def compare(figures: Figures, pairs: dict[str, list[Cluster]], rounds: int) -> N
 
     for name, pair in pairs.items():
         result, growth = change("memory", pair, 1, "MB")
-        figures.add(f"Idle resident memory, {name}", result, "at most 3 MB more", growth <= 3)
+        print_figure(f"Idle resident memory, {name}", result, "at most 3 MB more", growth <= 3)
     for name, pair in pairs.items():
-        figures.add(f"Idle CPU, {name}", change("cpu", pair, 2, "% of a core")[0])
+        print_figure(f"Idle CPU, {name}", change("cpu", pair, 2, "% of a core")[0])
     for name, pair in pairs.items():
         result, growth = change("startup", pair, 1, "ms")
         low, _, high = statistics.quantiles(samples["startup", pair[0]])
         goal = f"no slower, within the interquartile range of {high - low:.1f} ms"
-        figures.add(f"Startup until ready, {name}", result, goal, growth <= high - low)
+        print_figure(f"Startup until ready, {name}", result, goal, growth <= high - low)
 
 
 def startup_ms(cluster: Cluster) -> float:
@@ -203,7 +201,7 @@ def startup_ms(cluster: Cluster) -> float:
     return 1000 * (time.perf_counter() - started)
 
 
-def measure_console(figures: Figures, cluster: Cluster, programs: Programs, rounds: int) -> None:
+def measure_console(cluster: Cluster, programs: Programs, rounds: int) -> None:
     """Measures the load times of the console's largest pages, and the CPU time that one open tab costs the nodes."""
     node = cluster[1]
     pages = {"Overview": ("/", "Ready"), "Topics": ("/topics", "topic-"), "Groups": ("/groups", "group-")}
@@ -218,9 +216,9 @@ def measure_console(figures: Figures, cluster: Cluster, programs: Programs, roun
                 times.append(load(url=f"http://{node.http}{path}", text=text))
             paint_ms, rows_ms = map(statistics.median, zip(*times))
             result = f"{paint_ms:.0f} and {rows_ms:.0f} ms"
-            figures.add(f"{name} page, first paint and rows shown", result, "first paint under 200 ms", paint_ms < 200)
+            print_figure(f"{name} page, first paint and rows shown", result, "first paint under 200 ms", paint_ms < 200)
             cost = cpu_percent([cluster], CONSOLE_WINDOW_S)[0] - idle
-            figures.add(f"{name} page, CPU for one open tab", f"{cost:.2f} % of a core", "under 1 %", cost < 1)
+            print_figure(f"{name} page, CPU for one open tab", f"{cost:.2f} % of a core", "under 1 %", cost < 1)
 
 
 @contextlib.contextmanager

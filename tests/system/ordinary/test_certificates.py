@@ -1,4 +1,4 @@
-"""Checks that the certificates and identity providers of large companies work (decision 0075)."""
+"""Checks that the certificates and identity providers of large companies work (`docs/decisions/security.md`)."""
 
 import socket
 import ssl

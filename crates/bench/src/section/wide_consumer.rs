@@ -8,22 +8,37 @@ use crate::cluster::Cluster;
 use crate::plan::{LIBRDKAFKA, WIDE_CONSUMER};
 use crate::results::{Metric, Samples};
 use crate::subject::Broker;
-use crate::topic::{Load, Topic};
+use crate::topic::{Batch, Load, Topic};
 use crate::under_test::wait_for_idle_machine;
 
 const RECORDS_PER_SECOND: u32 = 200;
 const CONSUMER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs the benchmark on one node of each build.
+/// Runs the benchmark on one node of each broker.
 pub fn run(bench: &mut Bench) {
-    let mut subjects = bench.prepare_each(WIDE_CONSUMER, bench.builds(&[Broker::ChronikSync]), |bench, broker| {
-        let cluster = Cluster::launch(bench, broker, "wide-consumer", 1)?;
-        Ok((Topic::create_with_files(bench, &cluster, bench.plan.assigned_partitions)?, cluster))
-    });
+    let brokers = bench.builds(&[Broker::ChronikSync, Broker::ChronikAsync, Broker::Kafka]);
+    let mut subjects = bench.prepare_each(WIDE_CONSUMER, brokers, prepare);
     bench.take_turns(&mut subjects, |bench, (topic, cluster)| {
         let result = measure(bench, cluster, topic);
         bench.record(WIDE_CONSUMER, cluster.broker(), result);
     });
+}
+
+/// Starts a node with a topic in which every partition has a record, and warms up Apache Kafka's JVM.
+fn prepare(bench: &Bench, broker: Broker) -> Result<(Topic, Cluster), MeasureError> {
+    let cluster = Cluster::launch(bench, broker, "wide-consumer", 1)?;
+    // Apache Kafka limits an operation to 10,000 metadata records, so the topic is created in two steps.
+    let partitions = bench.plan.assigned_partitions;
+    let mut topic = Topic::create(bench, &cluster, partitions / 2)?;
+    cluster.connect()?[0].create_partitions(&topic.name, partitions as i32)?;
+    topic.partitions = (0..partitions as i32).collect();
+    topic.write(topic.partitions.clone(), Batch::ONE_RECORD)?;
+    if broker == Broker::Kafka {
+        for _ in 0..bench.plan.jvm_warm_up.as_secs() / bench.plan.assigned_duration.as_secs() {
+            measure(bench, &cluster, &mut topic)?;
+        }
+    }
+    Ok((topic, cluster))
 }
 
 /// Starts a consumer, waits until it has read the existing records, and produces new ones. The broker's CPU time

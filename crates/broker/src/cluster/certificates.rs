@@ -1,5 +1,5 @@
 //! The keystores and truststores that this node uses. A changed store is loaded only if clients and other nodes could
-//! still connect with it (decision 0022). This module performs no network I/O.
+//! still connect with it (`docs/decisions/security.md`). This module performs no network I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

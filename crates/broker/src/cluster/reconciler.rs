@@ -2,7 +2,7 @@
 //!
 //! The reconciler consists of one task per [`Stage`]. Each compares the last metadata image that it applied with the
 //! latest one and applies the difference, so changes that arrive while a stage is busy form one batch. Leader changes
-//! come first and never wait for another stage (decision 0040).
+//! come first and never wait for another stage (`docs/decisions/metadata.md`).
 //!
 //! A request handler submits a change to the controller and then waits for the reconciler to apply it. No other code
 //! applies changes, so a change takes effect in the same way on every broker, regardless of which broker received the

@@ -4,12 +4,9 @@ pub(crate) use chronik_metadata::controller::META_TOPIC as META;
 use chronik_metadata::controller::RESERVED_TOPICS;
 use chronik_metadata::image::{SYSTEM_PARTITIONS, SystemTopic};
 use chronik_metadata::{Image, Topic};
-use chronik_protocol::Uuid;
+use chronik_metadata_log::log::local::META_TOPIC_ID;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{PartitionId, TopicId};
-
-/// Topic ID of the metadata log, the same ID that Kafka reserves for it (KIP-516).
-const META_ID: TopicId = Uuid::from_u128(1);
 
 /// The topic that a name or ID in a request refers to.
 pub(crate) enum ResolvedTopic<'a> {
@@ -30,7 +27,7 @@ impl<'a> ResolvedTopic<'a> {
     pub(crate) fn id(&self) -> TopicId {
         match self {
             ResolvedTopic::Topic(topic) => topic.id,
-            ResolvedTopic::Meta => META_ID,
+            ResolvedTopic::Meta => META_TOPIC_ID,
             ResolvedTopic::System(topic) => topic.id(),
         }
     }
@@ -62,7 +59,7 @@ pub(crate) fn find_by_name<'a>(image: &'a Image, name: &str) -> Result<ResolvedT
 }
 
 pub(crate) fn find_by_id(image: &Image, id: TopicId) -> Result<ResolvedTopic<'_>, ErrorCode> {
-    if id == META_ID {
+    if id == META_TOPIC_ID {
         return Ok(ResolvedTopic::Meta);
     }
     let system = || image.system_topic_by_id(id).map(ResolvedTopic::System);

@@ -1,4 +1,4 @@
-//! Divides the memory of a group among the principals that added it (decision 0037).
+//! Divides the memory of a group among the principals that added it (`docs/decisions/limits.md`).
 //!
 //! A group consists of parts: one for each member, and one for the rest, such as the assignments. After an operation,
 //! its sender is charged for the bytes by which the parts have grown. A rejected request therefore costs nothing.

@@ -6,6 +6,7 @@ use chronik_coordinator::{
     ClassicGroup, ClassicResponse, ClassicSettings, ClassicState, Effects, JoinRequest, JoinResponse, LeavingMember,
     SyncRequest, SyncResponse,
 };
+use chronik_metadata::record::GroupRecord;
 use chronik_protocol::MAX_STRING_BYTES;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::Offset;
@@ -42,7 +43,7 @@ pub(crate) struct GroupDescription {
     pub(crate) protocol_type: String,
     /// The selected protocol (assignor) name. Empty unless the group is `Stable`, as in Kafka.
     pub(crate) protocol: String,
-    pub(crate) members: Vec<chronik_coordinator::MemberSummary>,
+    pub(crate) members: Vec<chronik_metadata::record::GroupMember>,
 }
 
 /// A JoinGroup or SyncGroup response that cannot be sent yet.
@@ -189,10 +190,7 @@ impl Groups {
             Ok((results, durable)) => wait_until_durable(durable).await.map(|()| results),
             Err(load_error) => Err(load_error.error(ErrorCode::UnknownMemberId)),
         };
-        match stored {
-            Ok(results) => results,
-            Err(error) => vec![Err(error); leavers.len()],
-        }
+        stored.unwrap_or_else(|error| vec![Err(error); leavers.len()])
     }
 
     /// Describes a classic group.
@@ -231,7 +229,7 @@ impl LoadedGroupState {
     /// Replaces an empty consumer group with a classic group, because a classic member is joining it.
     fn become_classic(&mut self, settings: ClassicSettings, out: &mut Effects) {
         self.group = AnyGroup::Classic(Box::new(ClassicGroup::new(settings)));
-        out.store = Some(ClassicGroup::empty_record());
+        out.store = Some(GroupRecord::default());
     }
 }
 

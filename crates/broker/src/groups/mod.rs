@@ -29,7 +29,6 @@ use chronik_metadata::image::{Group, group_bytes};
 use chronik_metadata::record::GroupRecord;
 use chronik_metadata::request::{CoordinatorWrite, Request, Response, WriteLimits};
 use chronik_metadata_log::{ControllerHandle, SubmitError};
-use chronik_protocol::MAX_STRING_BYTES;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::Offset;
 use parking_lot::{Mutex, MutexGuard};
@@ -410,7 +409,8 @@ impl Groups {
     }
 
     /// Like [`Groups::with_group`], for a change that a client has requested. Fails if another broker may have
-    /// coordinated the group after `since`, which is the metadata offset of the request's arrival (decision 0066).
+    /// coordinated the group after `since`, which is the metadata offset of the request's arrival
+    /// (`docs/decisions/failover.md`).
     fn change_group<R>(
         self: &Arc<Self>,
         group_id: &str,
@@ -478,10 +478,7 @@ impl Groups {
         state.charges.clear();
         let timer_ms = state.timer_ms.take();
         drop(state);
-        self.remove_entry(loaded, timer_ms);
-    }
 
-    fn remove_entry(&self, loaded: &Arc<LoadedGroup>, timer_ms: Option<i64>) {
         if let Some(timer_ms) = timer_ms {
             self.timers.lock().remove(&(timer_ms, loaded.id.clone()));
         }
@@ -500,10 +497,6 @@ impl Groups {
 
     /// Returns the group's ListGroups entry, or `None` if the group does not exist or another broker coordinates it.
     pub(crate) fn listing(self: &Arc<Self>, group_id: &str) -> Option<GroupListing> {
-        // An existing data directory can contain an ID that no response can carry. Offset expiration removes its group.
-        if group_id.len() > MAX_STRING_BYTES {
-            return None;
-        }
         let listing = self.with_group(group_id, false, |state, _, _| match &state.group {
             group if group.is_dead() => None,
             AnyGroup::Classic(group) => Some(GroupListing {
@@ -577,10 +570,7 @@ impl LoadedGroupState {
     }
 
     fn has_pending_writes(&self) -> bool {
-        let changed = match &self.group {
-            AnyGroup::Classic(_) => false,
-            AnyGroup::Consumer(group) => group.has_changes(),
-        };
+        let changed = matches!(&self.group, AnyGroup::Consumer(group) if group.has_changes());
         changed || self.to_store.is_some() || !self.durability_waiters.is_empty()
     }
 

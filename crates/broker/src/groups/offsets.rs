@@ -13,7 +13,6 @@ use chronik_metadata::request::{
     TransactionResult, TransactionVersion, Transactions,
 };
 use chronik_metadata_log::{ControllerOptions, SubmitError};
-use chronik_protocol::MAX_STRING_BYTES;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use tokio::sync::oneshot;
@@ -137,12 +136,12 @@ impl Groups {
             () = std::future::ready(()), if acks == CommitAcks::None => return Ok(rejected),
         };
         match result {
-            Ok(Response::CommitOffsets(Ok(()))) => Ok(rejected),
-            Ok(Response::CommitOffsets(Err(e @ GroupError::OverBudget(needed_bytes)))) => {
+            Ok(Response::GroupWrite(Ok(()))) => Ok(rejected),
+            Ok(Response::GroupWrite(Err(e @ GroupError::OverBudget(needed_bytes)))) => {
                 self.offsets_budget.reject(owner, &group_id, needed_bytes, budget_bytes);
                 Err(e.code())
             }
-            Ok(Response::CommitOffsets(Err(e))) => {
+            Ok(Response::GroupWrite(Err(e))) => {
                 log_limited!(
                     self.env.log_limiter,
                     warn,
@@ -152,7 +151,7 @@ impl Groups {
                 );
                 Err(e.code())
             }
-            Ok(other) => unreachable!("internal error: wrong response type for CommitOffsets: {other:?}"),
+            Ok(_) => Err(ErrorCode::UnknownServerError),
             Err(e) => Err(self.commit_error(&e, epoch)),
         }
     }
@@ -211,7 +210,7 @@ impl Groups {
         let queued = queued.map_err(|load_error| load_error.error(ErrorCode::IllegalGeneration))??;
         let result = match queued.await.map_err(|e| self.commit_error(&e, epoch))? {
             Response::Transactions(mut results) => results.pop().ok_or(ErrorCode::CoordinatorNotAvailable)?,
-            other => unreachable!("internal error: wrong response type for Transactions: {other:?}"),
+            _ => return Err(ErrorCode::UnknownServerError),
         };
         if let Err(TransactionError::Group(GroupError::OverBudget(needed_bytes))) = &result {
             self.offsets_budget.reject(owner, &group_id, *needed_bytes, budget_bytes);
@@ -310,8 +309,8 @@ impl Groups {
         let group_id = group_id.to_owned();
         self.spawn(Box::pin(async move {
             let result = match queued.await {
-                Ok(Response::RemoveGroups(result)) => result.map_err(|e| e.code()),
-                Ok(other) => unreachable!("internal error: wrong response type for RemoveGroups: {other:?}"),
+                Ok(Response::GroupWrite(result)) => result.map_err(|e| e.code()),
+                Ok(_) => Err(ErrorCode::UnknownServerError),
                 Err(e) => Err(e.code()),
             };
             // This fails only if the group is no longer loaded on this broker. There is then no `storing` flag to
@@ -366,8 +365,8 @@ impl Groups {
         let queued = self.submit(since, Request::DeleteOffsets(request));
         async move {
             match queued.await {
-                Ok(Response::DeleteOffsets(result)) => result.map_err(|e| e.code()),
-                Ok(other) => unreachable!("internal error: wrong response type for DeleteOffsets: {other:?}"),
+                Ok(Response::GroupWrite(result)) => result.map_err(|e| e.code()),
+                Ok(_) => Err(ErrorCode::UnknownServerError),
                 Err(e) => Err(coordinator_error(&e)),
             }
         }
@@ -383,11 +382,6 @@ impl Groups {
             previous = Some(id.clone());
             let group_id = &*id;
             time_slice.yield_if_expired(&*self.env.clock).await;
-            if group_id.len() > MAX_STRING_BYTES {
-                // No request can name this group. If the removal fails, the next check repeats it.
-                let _ = self.remove(group_id, Offset::MAX, false).await;
-                continue;
-            }
             let now_ms = self.env.clock.wall_ms();
             let queued = self.with_group(group_id, false, |state, _, _| {
                 if state.storing || state.has_pending_writes() {

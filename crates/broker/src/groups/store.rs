@@ -182,9 +182,9 @@ impl MembershipChange {
 
 async fn write(groups: &Groups, group_id: &str, since: Offset, request: Request) -> Result<(), ErrorCode> {
     let change = MembershipChange::of(&groups.controller.image(), group_id, &request);
-    let result = match submit_with_retries(groups, since, request).await {
-        Ok(Response::StoreGroup(result) | Response::StoreConsumerGroup(result)) => result,
-        Ok(other) => unreachable!("internal error: wrong response type for a group state update: {other:?}"),
+    let result = match retry_while_busy(|| groups.submit(since, request.clone()), BUSY_RETRY_BACKOFF).await {
+        Ok(Response::GroupWrite(result)) => result,
+        Ok(_) => return Err(ErrorCode::UnknownServerError),
         Err(e) => {
             if matches!(e, SubmitError::OutcomeUnknown) {
                 groups.uncertain_writes.send_modify(|writes| *writes.entry(group_id.to_owned()).or_default() += 1);
@@ -229,10 +229,6 @@ async fn write(groups: &Groups, group_id: &str, since: Offset, request: Request)
 /// Submits a change of group state to the controller, retrying a limited number of times while the controller is
 /// overloaded (`Busy`). Retrying is safe because a `Busy` request was not applied. Dropping the change instead would
 /// make departed members reappear.
-async fn submit_with_retries(groups: &Groups, since: Offset, request: Request) -> Result<Response, SubmitError> {
-    retry_while_busy(|| groups.submit(since, request.clone()), BUSY_RETRY_BACKOFF).await
-}
-
 async fn retry_while_busy<T, F>(mut submit: impl FnMut() -> F, backoff: Duration) -> Result<T, SubmitError>
 where
     F: Future<Output = Result<T, SubmitError>>,

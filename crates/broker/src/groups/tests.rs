@@ -5,9 +5,6 @@ use std::time::Duration;
 
 use chronik_coordinator::Heartbeat;
 use chronik_env::sim_disk::DiskCall;
-use chronik_metadata::record::GroupRecord;
-use chronik_metadata::request::StoreGroup;
-use chronik_protocol::messages::ListGroupsRequest;
 use chronik_protocol::types::Offset;
 
 use crate::testing::TestBroker;
@@ -73,20 +70,6 @@ fn member_leaving_during_shutdown_is_absent_after_restart() {
         image.group(GROUP).and_then(|group| group.consumer.as_ref()).expect("group should exist after the restart");
     assert_eq!(group.members().len(), 0);
     restarted.stop();
-}
-
-#[test]
-fn stored_group_id_that_no_response_can_contain_is_hidden_and_removed() {
-    let running = TestBroker::start();
-    let (api, address) = (running.broker.api.clone(), running.broker.addresses()[0]);
-    running.run(async move {
-        let group = GroupRecord { group_id: "\u{fffd}".repeat(11_000), ..GroupRecord::default() };
-        assert_eq!(api.controller.store_group(StoreGroup { group, reason: String::new() }).await, Ok(Ok(())));
-        assert_eq!(TestBroker::send_request(address, ListGroupsRequest::default(), 0).await.groups, []);
-        api.group.groups.expire_offsets(i64::MAX).await;
-        assert_eq!(api.controller.image().group_count(), 0);
-    });
-    running.stop();
 }
 
 #[test]

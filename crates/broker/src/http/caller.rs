@@ -175,7 +175,8 @@ impl Caller {
         self.connection.origin.peer.ip().to_canonical()
     }
 
-    /// Returns false once the caller's password, token or certificate has expired or been revoked (decision 0024).
+    /// Returns false once the caller's password, token or certificate has expired or been revoked
+    /// (`docs/decisions/security.md`).
     pub fn is_valid(&self) -> bool {
         let HttpConnection { network, origin, chain, .. } = &self.connection;
         let clock = &network.env.clock;

@@ -3,7 +3,7 @@
 use chronik_metadata::{Partition, Topic};
 
 use super::exposition::{Exposition, MetricType};
-use super::partitions::{is_under_replicated, write_offset_sums, write_offsets, write_partitions};
+use super::partitions::{write_offset_sums, write_offsets, write_partitions};
 use super::scrape::Scrape;
 use super::snapshot::Snapshot;
 
@@ -97,7 +97,7 @@ pub(super) fn write_details(text: &mut Exposition, snapshot: &Snapshot<'_>) {
     write(
         "under_replicated_partition",
         "1 if the partition has fewer in-sync replicas than its replication factor, 0 otherwise",
-        |state| is_under_replicated(state).into(),
+        |state| state.replica_counts().is_under_replicated().into(),
     );
     text.family("kafka_consumergroup_members", MetricType::Gauge, "Number of members in the consumer group");
     for group in &snapshot.groups {

@@ -1,4 +1,5 @@
-//! A writer for the Prometheus and OpenMetrics text formats. Every metric is written through it (decision 0057).
+//! A writer for the Prometheus and OpenMetrics text formats. Every metric is written through it
+//! (`docs/decisions/operations.md`).
 
 use std::fmt::{Display, Write as _};
 

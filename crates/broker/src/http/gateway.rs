@@ -1,4 +1,4 @@
-//! What the broker offers to the HTTP API, which is in a crate of its own (decision 0062).
+//! What the broker offers to the HTTP API, which is in a crate of its own (`docs/decisions/tools.md`).
 
 use std::collections::HashMap;
 use std::io;
@@ -31,8 +31,8 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    pub(super) fn new(network: Arc<Network>, activity: Arc<Activity>, addresses: Vec<SocketAddr>) -> Self {
-        Gateway { network, activity, addresses, idle: Mutex::default() }
+    pub(super) fn new(activity: Arc<Activity>, addresses: Vec<SocketAddr>) -> Self {
+        Gateway { network: activity.broker.network.clone(), activity, addresses, idle: Mutex::default() }
     }
 
     /// Returns the node's clock, RNG and threads.

@@ -1,4 +1,5 @@
-//! The endpoints that an orchestrator uses for rolling restarts: `/readyz` and `/safe-to-stop` (decision 0055).
+//! The endpoints that an orchestrator uses for rolling restarts: `/readyz` and `/safe-to-stop`
+//! (`docs/decisions/operations.md`).
 
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering;
@@ -13,18 +14,10 @@ use super::MonitoredBroker;
 /// The maximum number of partitions that a response of `/safe-to-stop` names.
 const MAX_NAMED_PARTITIONS: usize = 100;
 
-/// Returns 503 with the reason if the broker rejects writes, is starting or stopping, is fenced or isolated, or has not
-/// caught up since it started.
-pub(super) fn readiness(broker: &MonitoredBroker) -> (StatusCode, String) {
-    match unready_reason(broker) {
-        Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
-        None => (StatusCode::OK, "ready\n".to_owned()),
-    }
-}
-
-/// Returns the reason why `/readyz` fails, if it does.
+/// Returns the reason why `/readyz` fails: the broker rejects writes, is starting or stopping, is fenced or isolated,
+/// or has not caught up since it started.
 pub(super) fn unready_reason(broker: &MonitoredBroker) -> Option<String> {
-    let reason = broker.dir.health().unready_reason().or(broker.state.get().unready_reason());
+    let reason = broker.dir.health().unready_reason().or(broker.network.state.get().unready_reason());
     reason.map(str::to_owned).or_else(|| catching_up_reason(broker))
 }
 

@@ -5,11 +5,12 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
 use chronik_metadata::Topic;
+use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::types::{Offset, PartitionId};
 
 use super::MonitoredBroker;
 use crate::context::state::Session;
-use crate::partitions::Partition;
+use crate::partitions::{Partition, batch_headers};
 
 /// The number of append times in each of the cache's two generations. It fills a hash table of 280 KB.
 const MAX_CACHED_TIMES: usize = 14_336;
@@ -109,6 +110,25 @@ pub(super) fn seconds(
 /// Returns a value of [`AppendTimes`], or `None` if the record cannot be read.
 fn appended_ms(partition: &Partition, committed: Offset) -> Option<i64> {
     let offsets = partition.offsets();
-    let next = partition.skip_markers(committed.max(offsets.log_start), offsets.high_watermark);
-    if next >= offsets.high_watermark { Some(NO_RECORD) } else { partition.appended_ms(next) }
+    let next = skip_markers(partition, committed.max(offsets.log_start), offsets.high_watermark);
+    if next >= offsets.high_watermark {
+        return Some(NO_RECORD);
+    }
+    // Without a sampled append time, the batch's maximum timestamp is the best estimate.
+    partition.with_log(|log| log.append_times().estimate_ms(next)).or_else(|| {
+        let batch = partition.reader().read(next, 1, true, offsets.high_watermark).ok()?;
+        BatchHeader::parse(&batch).map(|header| header.max_timestamp)
+    })
+}
+
+/// Returns the first offset in `from..end` that is not a transaction marker, or `end` if there is none. Returns
+/// `from` without reading the log if the range is too long for one small read.
+fn skip_markers(partition: &Partition, from: Offset, end: Offset) -> Offset {
+    const MAX_MARKERS: i64 = 100;
+    const READ_BYTES: usize = 8 << 10;
+    if !(1..=MAX_MARKERS).contains(&(end.0 - from.0)) {
+        return from;
+    }
+    let batches = partition.reader().read(from, READ_BYTES, false, end).unwrap_or_default();
+    batch_headers(&batches).take_while(BatchHeader::is_control).last().map_or(from, |marker| marker.next_offset())
 }

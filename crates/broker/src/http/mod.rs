@@ -46,18 +46,13 @@ pub use self::gateway::Gateway;
 use self::lag::AppendTimes;
 use self::unsent::UnsentResponses;
 pub use self::unsent::{ResponseCharge, ResponseMeter};
-use crate::access::audit::Audit;
-use crate::cluster::certificates::TlsListeners;
 use crate::cluster::reconciler::Reconciler;
 use crate::context::settings::LiveSettings;
-use crate::context::state::SharedState;
 use crate::groups::Groups;
 use crate::kafka::handlers::data::FetchSessions;
-use crate::limits::backpressure::{RequestMemory, ResponseMemory};
 use crate::log_dir::DataDir;
-use crate::metrics::Metrics;
-use crate::network::{Connections, Network};
-use crate::partitions::Partitions;
+use crate::network::Network;
+use crate::partitions::{Partitions, ProducerBudget};
 
 /// The time limit for collecting the metrics that depend on the disk, after which `/metrics` responds without them. It
 /// is half of Prometheus's default scrape timeout.
@@ -71,18 +66,13 @@ pub(crate) struct MonitoredBroker {
     pub(crate) reconciler: Arc<Reconciler>,
     pub(crate) dir: Arc<DataDir>,
     pub(crate) partitions: Arc<Partitions>,
+    pub(crate) producer_budget: Arc<ProducerBudget>,
     pub(crate) groups: Arc<Groups>,
     pub(crate) fetch_sessions: Arc<FetchSessions>,
-    pub(crate) connections: Arc<Connections>,
-    pub(crate) tls: Arc<TlsListeners>,
-    pub(crate) requests: Arc<RequestMemory>,
-    pub(crate) responses: Arc<ResponseMemory>,
-    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) network: Arc<Network>,
     /// Lock that lets only one metrics scrape at a time scan the partition logs, because the scan occupies a thread of
     /// the blocking pool.
     pub(crate) log_scan_lock: Arc<Mutex<()>>,
-    pub(crate) audit: Arc<Audit>,
-    pub(crate) state: SharedState,
     /// Whether a readiness probe has found all of this broker's replicas in sync.
     pub(crate) has_caught_up: AtomicBool,
     pub(crate) append_times: parking_lot::Mutex<AppendTimes>,
@@ -105,11 +95,10 @@ impl HttpState {
     }
 
     /// Starts the activity reports, and passes requests for unknown paths to the router that `routes` returns.
-    pub(crate) fn extend(&self, network: &Arc<Network>, addresses: &[SocketAddr], routes: fn(Gateway) -> Router) {
+    pub(crate) fn extend(&self, addresses: &[SocketAddr], routes: fn(Gateway) -> Router) {
         if let Some(broker) = self.broker.get() {
             self.extension.get_or_init(|| {
-                let gateway =
-                    Gateway::new(network.clone(), Activity::start(network, broker.clone()), addresses.to_vec());
+                let gateway = Gateway::new(Activity::start(broker.clone()), addresses.to_vec());
                 LazyLock::new(Box::new(move || routes(gateway)))
             });
         }
@@ -131,11 +120,8 @@ pub(crate) fn serve(network: &Arc<Network>, state: &Arc<HttpState>, listener: Bo
         .layer(middleware::from_fn(meter_response))
         .layer(middleware::from_fn_with_state(state.clone(), count_response))
         .with_state(state.clone());
-    let unsent = state.unsent.clone();
-    let shared = network.clone();
-    network
-        .stop
-        .spawn(&*network.env.tasks, Box::pin(async move { server::accept(&shared, listener, routes, unsent).await }));
+    let accept = server::accept(network.clone(), listener, routes, state.unsent.clone());
+    network.stop.spawn(&*network.env.tasks, Box::pin(accept));
 }
 
 async fn meter_response(Extension(meter): Extension<ResponseMeter>, request: Request, next: Next) -> Response {
@@ -145,7 +131,7 @@ async fn meter_response(Extension(meter): Extension<ResponseMeter>, request: Req
 async fn count_response(State(state): State<Arc<HttpState>>, request: Request, next: Next) -> Response {
     let response = next.run(request).await;
     if let Some(broker) = state.broker.get() {
-        *broker.metrics.http_responses.lock().entry(response.status().as_u16()).or_default() += 1;
+        *broker.network.metrics.http_responses.lock().entry(response.status().as_u16()).or_default() += 1;
     }
     response
 }
@@ -168,7 +154,11 @@ async fn livez() -> &'static str {
 }
 
 async fn readyz(State(state): State<Arc<HttpState>>) -> Response {
-    state.broker.get().map_or_else(|| STARTING.into_response(), |broker| health::readiness(broker).into_response())
+    let Some(broker) = state.broker.get() else { return STARTING.into_response() };
+    match health::unready_reason(broker) {
+        Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
+        None => "ready\n".into_response(),
+    }
 }
 
 async fn safe_to_stop(

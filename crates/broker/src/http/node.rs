@@ -51,7 +51,8 @@ fn write_process(text: &mut Exposition, broker: &MonitoredBroker, usage: &Usage)
         text.gauge("kafka_server_kafkaserver_linux_disk_write_bytes", "Total bytes sent to storage devices", written);
     }
     // The workers do the work of both Kafka's network threads and its request handlers.
-    let busy = broker.metrics.worker_utilization.update(broker.env.clock.monotonic_ms(), usage.worker_busy_seconds);
+    let busy =
+        broker.network.metrics.worker_utilization.update(broker.env.clock.monotonic_ms(), usage.worker_busy_seconds);
     for name in [
         "kafka_network_socketserver_networkprocessoravgidle_percent",
         "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
@@ -62,7 +63,7 @@ fn write_process(text: &mut Exposition, broker: &MonitoredBroker, usage: &Usage)
 
 fn write_certificates(text: &mut Exposition, broker: &MonitoredBroker) {
     let config = broker.settings.config();
-    let certificates = broker.tls.certificates(&config);
+    let certificates = broker.network.tls.certificates(&config);
     let mut write = |name: &str, help: &str, seconds: fn(&CertificateValidity) -> i64| {
         text.family(name, MetricType::Gauge, help);
         for (listener, certificate) in &certificates {
@@ -83,7 +84,7 @@ fn write_certificates(text: &mut Exposition, broker: &MonitoredBroker) {
     });
     let help = "1 if the listener has rejected a changed keystore or truststore and uses the previous one, 0 otherwise";
     text.family("chronik_certificate_reload_failed", MetricType::Gauge, help);
-    for (listener, has_failed) in broker.tls.reload_failures(&config) {
+    for (listener, has_failed) in broker.network.tls.reload_failures(&config) {
         text.sample(&[("listener", &listener)], u8::from(has_failed));
     }
 }
@@ -110,49 +111,24 @@ fn write_log_counters(text: &mut Exposition, broker: &MonitoredBroker) {
     let logs = broker.partitions.metrics();
     text.family("chronik_log_sync_duration_seconds", MetricType::Histogram, "Time taken to fsync a partition's log")
         .histogram(&[], &logs.sync_duration);
-    let counters = [
-        (
-            "chronik_repaired_ranges",
-            "Number of corrupt log ranges repaired with records from other replicas",
-            &logs.repaired_ranges,
-        ),
-        (
-            "chronik_truncated_records",
-            "Number of records that this node truncated because the partition leader does not have them, whether or \
-             not they were acknowledged",
-            &logs.truncated_records,
-        ),
-        (
-            "chronik_blocking_follower_appends",
-            "Number of appends to new segments that delayed the replication of other partitions, because too many \
-             were queued",
-            &logs.blocking_follower_appends,
-        ),
-        (
-            "chronik_lost_records",
-            "Number of committed records that this node truncated because a leader without them was elected",
-            &logs.lost_records,
-        ),
-        (
-            "chronik_unexplained_transactions",
-            "Number of open transactions that this node aborted in a partition because the metadata lacked their \
-             outcome",
-            &logs.unexplained_transactions,
-        ),
-        (
-            "kafka_server_replicamanager_isrshrinks",
-            "Number of ISR shrinks on partitions that this broker leads",
-            &logs.isr_shrinks,
-        ),
-        (
-            "kafka_server_replicamanager_isrexpands",
-            "Number of ISR expansions on partitions that this broker leads",
-            &logs.isr_expands,
-        ),
-    ];
-    for (name, help, counter) in counters {
-        text.counter(name, help, counter.get());
-    }
+    let help = "Number of corrupt log ranges repaired with records from other replicas";
+    text.counter("chronik_repaired_ranges", help, logs.repaired_ranges.get());
+    let help = "Number of records that this node truncated because the partition leader does not have them, whether or \
+                not they were acknowledged";
+    text.counter("chronik_truncated_records", help, logs.truncated_records.get());
+    let help = "Number of appends to new segments that delayed the replication of other partitions, because too many \
+                were queued";
+    text.counter("chronik_blocking_follower_appends", help, logs.blocking_follower_appends.get());
+    let help = "Number of committed records that this node truncated because a leader without them was elected, or \
+                that were corrupt after a crash on the only replica";
+    text.counter("chronik_lost_records", help, logs.lost_records.get());
+    let help = "Number of open transactions that this node aborted in a partition because the metadata lacked their \
+                outcome";
+    text.counter("chronik_unexplained_transactions", help, logs.unexplained_transactions.get());
+    let help = "Number of ISR shrinks on partitions that this broker leads";
+    text.counter("kafka_server_replicamanager_isrshrinks", help, logs.isr_shrinks.get());
+    let help = "Number of ISR expansions on partitions that this broker leads";
+    text.counter("kafka_server_replicamanager_isrexpands", help, logs.isr_expands.get());
 }
 
 /// Writes the metrics that need the disk or the locks of partitions and groups. May block.
@@ -161,13 +137,13 @@ pub(super) fn write_storage(text: &mut Exposition, broker: &MonitoredBroker) {
     text.gauge("chronik_partitions_open", "Number of partition logs that are open", partitions.open_count());
     text.gauge(
         "chronik_corrupt_partitions",
-        "Number of open partition logs that contain corrupt records",
+        "Number of open partition logs with known corrupt or missing records",
         partitions.corrupt_partitions().len(),
     );
     text.gauge(
         "chronik_stray_partitions",
-        "Number of partitions on disk whose topic is not in the cluster metadata",
-        partitions.strays().len(),
+        "Number of partitions that were set aside in the stray directory",
+        partitions.log_dir().strays().len(),
     );
     // The disk space gauges are omitted if the file system cannot report its size.
     if let Ok(space) = dir.disk().space(dir.path()) {
@@ -187,7 +163,7 @@ fn write_budgets(text: &mut Exposition, broker: &MonitoredBroker) {
     let image = broker.controller.image();
     let members = &broker.groups.members_budget;
     let offsets = &broker.groups.offsets_budget;
-    let producers = &broker.partitions.producer_budget;
+    let producers = &broker.producer_budget;
     let help = "Number of requests rejected because their principal or IP address has used up its budget";
     text.family("chronik_budget_rejections", MetricType::Counter, help);
     for budget in [members, offsets, &producers.budget] {

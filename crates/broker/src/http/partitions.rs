@@ -11,10 +11,6 @@ use super::snapshot::{OffsetRow, PartitionRow, Snapshot, TopicRow};
 use crate::metrics::counter::Counter;
 use crate::metrics::{RequestCounts, TopicTraffic};
 
-pub(super) fn is_under_replicated(partition: &Partition) -> bool {
-    partition.isr().len() < partition.replication_factor()
-}
-
 /// Returns the number of in-sync replicas beyond those that `acks=all` writes need. It is negative if they fail.
 fn spare_replicas(partition: &Partition, min_isr: MinIsr) -> isize {
     partition.isr().len() as isize - min_isr.of(partition.replication_factor()) as isize
@@ -27,7 +23,7 @@ pub(super) fn write_totals(text: &mut Exposition, scrape: &Scrape<'_>) {
         let min_isr = scrape.min_isr(topic);
         for partition in topic.partitions().iter().filter(|partition| scrape.leads(partition)) {
             led += 1;
-            under_replicated += u64::from(is_under_replicated(partition));
+            under_replicated += u64::from(partition.replica_counts().is_under_replicated());
             under_min_isr += u64::from(spare_replicas(partition, min_isr) < 0);
             at_min_isr += u64::from(spare_replicas(partition, min_isr) == 0);
             reassigning += u64::from(partition.is_reassigning());

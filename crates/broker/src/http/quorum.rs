@@ -72,7 +72,7 @@ fn write_raft_metrics(text: &mut Exposition, log: &dyn MetadataLog, image: &Imag
 /// Writes the Raft traffic. Chronik's Raft messages have no responses, so Kafka's requests and responses are the
 /// messages that this node has sent and received.
 fn write_raft_traffic(text: &mut Exposition, scrape: &Scrape<'_>, metrics: &QuorumMetrics) {
-    let rates = &scrape.broker.metrics;
+    let rates = &scrape.broker.network.metrics;
     let now_ms = scrape.broker.env.clock.monotonic_ms();
     text.gauge(
         "kafka_server_raftmetrics_append_records_rate",

@@ -5,13 +5,14 @@ use chronik_protocol::{api, error};
 use super::MonitoredBroker;
 use super::exposition::{Exposition, MetricType};
 use crate::metrics::Metrics;
+use crate::network::Network;
 
 /// The percentiles that Kafka reports, each with the label value that the JMX exporter gives it.
 const QUANTILES: [(f64, &str); 6] =
     [(0.5, "0.50"), (0.75, "0.75"), (0.95, "0.95"), (0.98, "0.98"), (0.99, "0.99"), (0.999, "0.999")];
 
 pub(super) fn write(text: &mut Exposition, broker: &MonitoredBroker) {
-    write_latencies(text, &broker.metrics);
+    write_latencies(text, &broker.network.metrics);
     write_counters(text, broker);
     write_connections(text, broker);
 }
@@ -41,7 +42,7 @@ fn write_latencies(text: &mut Exposition, metrics: &Metrics) {
 }
 
 fn write_counters(text: &mut Exposition, broker: &MonitoredBroker) {
-    let metrics = &broker.metrics;
+    let metrics = &broker.network.metrics;
     let errors = metrics.errors.lock().clone();
     text.family("kafka_network_requestmetrics_errors", MetricType::Counter, "Number of errors in responses");
     for ((api_key, code), count) in errors {
@@ -57,49 +58,33 @@ fn write_counters(text: &mut Exposition, broker: &MonitoredBroker) {
     for (limit, count) in metrics.limit_hits.by_label() {
         text.sample(&[("limit", &limit)], count);
     }
-    let counters = [
-        ("chronik_jwks_failures", "Number of failed loads of the OAUTHBEARER signing keys", &metrics.jwks_failures),
-        ("chronik_produced_records", "Number of produced records appended to partition logs", &metrics.records_in),
-        ("chronik_produced_bytes", "Bytes of produced record batches appended to partition logs", &metrics.bytes_in),
-        ("chronik_fetched_bytes", "Bytes of record batches sent to consumers", &metrics.bytes_out),
-        (
-            "chronik_throttled_requests",
-            "Number of requests after which a client was throttled because of a quota",
-            &metrics.throttled_requests,
-        ),
-        (
-            "chronik_fetch_partition_checks",
-            "Number of times that a Fetch request checked a partition for records",
-            &metrics.fetch_partition_checks,
-        ),
-        (
-            "chronik_fetch_session_evictions",
-            "Number of incremental fetch sessions evicted because the cache was full",
-            &broker.fetch_sessions.evictions,
-        ),
-        (
-            "kafka_server_socket_server_metrics_failed_authentication",
-            "Number of failed TLS handshakes and SASL or HTTP authentications",
-            &broker.audit.failed_authentications,
-        ),
-        (
-            "chronik_rejected_connections",
-            "Number of connections closed because of their requests or their credentials",
-            &broker.connections.rejected,
-        ),
-        (
-            "chronik_audit_dropped_events",
-            "Number of audit events that were suppressed or did not fit in the queue for the audit topic",
-            &broker.audit.dropped_events,
-        ),
-    ];
-    for (name, help, counter) in counters {
-        text.counter(name, help, counter.get());
-    }
+    let help = "Number of failed loads of the OAUTHBEARER signing keys";
+    text.counter("chronik_jwks_failures", help, metrics.jwks_failures.get());
+    let help = "Number of produced records appended to partition logs";
+    text.counter("chronik_produced_records", help, metrics.records_in.get());
+    let help = "Bytes of produced record batches appended to partition logs";
+    text.counter("chronik_produced_bytes", help, metrics.bytes_in.get());
+    text.counter("chronik_fetched_bytes", "Bytes of record batches sent to consumers", metrics.bytes_out.get());
+    let help = "Number of requests after which a client was throttled because of a quota";
+    text.counter("chronik_throttled_requests", help, metrics.throttled_requests.get());
+    let help = "Number of times that a Fetch request checked a partition for records";
+    text.counter("chronik_fetch_partition_checks", help, metrics.fetch_partition_checks.get());
+    let help = "Number of incremental fetch sessions evicted because the cache was full";
+    text.counter("chronik_fetch_session_evictions", help, broker.fetch_sessions.evictions.get());
+    let help = "Number of failed TLS handshakes and SASL or HTTP authentications";
+    text.counter(
+        "kafka_server_socket_server_metrics_failed_authentication",
+        help,
+        broker.network.audit.failed_authentications.get(),
+    );
+    let help = "Number of connections closed because of their requests or their credentials";
+    text.counter("chronik_rejected_connections", help, broker.network.connections.rejected.get());
+    let help = "Number of audit events that were suppressed or did not fit in the queue for the audit topic";
+    text.counter("chronik_audit_dropped_events", help, broker.network.audit.dropped_events.get());
 }
 
 fn write_connections(text: &mut Exposition, broker: &MonitoredBroker) {
-    let MonitoredBroker { connections, requests, responses, fetch_sessions, .. } = broker;
+    let Network { connections, requests, responses, .. } = &*broker.network;
     text.gauge("chronik_connections", "Number of open connections on the Kafka listeners", connections.total());
     let help = "Number of connections that wait because of max.connections or a connection creation rate";
     text.gauge("chronik_queued_connections", help, connections.queued());
@@ -123,9 +108,9 @@ fn write_connections(text: &mut Exposition, broker: &MonitoredBroker) {
     text.gauge("chronik_http_unsent_bytes", "Bytes of HTTP responses waiting to be sent", broker.unsent.bytes());
     let help = "Number of HTTP connections closed to free the memory of unread responses";
     text.counter("chronik_http_evictions", help, broker.unsent.evictions.get());
-    text.gauge("chronik_fetch_sessions", "Number of incremental fetch sessions", fetch_sessions.len());
+    text.gauge("chronik_fetch_sessions", "Number of incremental fetch sessions", broker.fetch_sessions.len());
     let help = "Bytes of the partition lists that are kept between fetches";
-    text.gauge("chronik_fetch_session_bytes", help, fetch_sessions.bytes());
+    text.gauge("chronik_fetch_session_bytes", help, broker.fetch_sessions.bytes());
     let help = "Bytes of started requests, including records that are already appended";
     text.gauge("chronik_request_in_flight_bytes", help, requests.in_flight_bytes());
     let help = "Number of requests that were queued because queued.max.request.bytes was reached";

@@ -1,8 +1,9 @@
 //! Builds the `/metrics` response from the broker's counters and its current state.
 //!
 //! Every series has one source, so that sums over the nodes are correct: a node reports itself, a leader reports the
-//! offsets of its partitions, and the active controller reports the cluster (decision 0057). Names that start with
-//! `kafka_` are those of kafka_exporter and of the Prometheus JMX exporter, which existing dashboards query.
+//! offsets of its partitions, and the active controller reports the cluster (`docs/decisions/operations.md`). Names
+//! that start with `kafka_` are those of kafka_exporter and of the Prometheus JMX exporter, which existing dashboards
+//! query.
 
 use std::sync::Arc;
 
@@ -50,7 +51,7 @@ impl<'a> Scrape<'a> {
             is_controller: broker.controller.log().leader().is_active_leader,
             image: broker.controller.image(),
             node_id: broker.settings.node_id(),
-            session: broker.state.get().session,
+            session: broker.network.state.get().session,
             default_min_isr: broker.settings.config().min_insync_replicas,
         }
     }

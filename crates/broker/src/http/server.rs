@@ -38,7 +38,7 @@ const MAX_DISCARDED_BYTES: u64 = 32 << 20;
 
 /// Runs the accept loop. Never returns.
 pub(super) async fn accept(
-    network: &Arc<Network>,
+    network: Arc<Network>,
     mut listener: Box<dyn Listener>,
     routes: Router,
     unsent: Arc<UnsentResponses>,

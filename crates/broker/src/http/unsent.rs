@@ -1,4 +1,4 @@
-//! Bounds the memory of the HTTP responses and events that clients have not read yet (decision 0074).
+//! Bounds the memory of the HTTP responses and events that clients have not read yet (`docs/decisions/limits.md`).
 //!
 //! A finished response is always charged. Above the limit, connections that do not read are closed, and reads of
 //! records wait. Other API requests wait only at a higher total, and scrapes and probes never wait.

@@ -1,4 +1,4 @@
-//! Per-principal byte budgets for the state that clients make the broker keep (decision 0037).
+//! Per-principal byte budgets for the state that clients make the broker keep (`docs/decisions/limits.md`).
 //!
 //! A budget only does the accounting, logging and counting. Its user decides what the state costs, checks the budget
 //! before the state grows, and returns the error to the client.

@@ -1,5 +1,5 @@
 //! Moves an expensive request from its worker to a low-priority bulk thread, so that it cannot delay the other
-//! connections of that worker (decision 0041).
+//! connections of that worker (`docs/decisions/limits.md`).
 //!
 //! A request calls [`offload`] as soon as it knows that it has much to do. Its connection polls it through [`poll`],
 //! which then hands the whole future to a bulk thread. A request that is not offloaded pays nothing.

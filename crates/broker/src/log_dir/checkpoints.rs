@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-use chronik_env::fs::is_resource_exhausted;
 use chronik_protocol::types::{Offset, PartitionId};
 use chronik_storage::checkpoint::{self, CheckpointError};
 use chronik_storage::{CheckpointedOffsets, LastShutdown};
@@ -49,7 +48,7 @@ impl Checkpoints {
         let disk = dir.disk();
         let path = |name: &str| dir.path().join(name);
         let read = |name: &str| match checkpoint::read_offsets(&**disk, &path(name)) {
-            Err(e @ (CheckpointError::Malformed { .. } | CheckpointError::UnknownVersion { .. })) => {
+            Err(e) if !matches!(e, CheckpointError::Io { .. }) => {
                 warn!("ignoring a corrupt checkpoint file, which will be rebuilt; check the disk: {e}");
                 Ok(None)
             }
@@ -185,15 +184,13 @@ impl Checkpoints {
         };
         if let Err(e) = &written {
             self.entries.lock().is_dirty = true;
-            if !is_resource_exhausted(e) {
-                self.dir.fail(&format!("cannot write the checkpoint files: {e}"));
-            }
+            self.dir.handle_error("write the checkpoint files", e);
         }
         written
     }
 
     /// Writes only the high watermark checkpoint durably.
-    pub(crate) fn write_high_watermarks(&self) -> io::Result<()> {
+    pub(super) fn write_high_watermarks(&self) -> io::Result<()> {
         let _writing = self.write_lock.lock();
         let offsets = self.entries.lock().high_watermark.clone();
         checkpoint::write_offsets(&**self.dir.disk(), &self.dir.path().join(checkpoint::HIGH_WATERMARK), &offsets)
@@ -243,8 +240,8 @@ pub(crate) mod tests {
     fn high_watermarks_use_kafka_checkpoint_format() {
         let disk = SimDisk::new(1);
         let dir = data_dir(&disk);
-        // The contents are in the format that Apache Kafka writes.
-        let kafka_checkpoint = b"0\n3\n__consumer_offsets 49 0\nevents 0 1042\nevents 1 7\n";
+        // The contents are in the format that Apache Kafka writes, followed by a checksum.
+        let kafka_checkpoint = b"0\n3\n__consumer_offsets 49 0\nevents 0 1042\nevents 1 7\n# crc32c e5b1c76a\n";
         replace_file(&disk, &Path::new(DIR).join("replication-offset-checkpoint"), kafka_checkpoint)
             .expect("the file is written");
         let checkpoints = Checkpoints::open(dir.clone()).expect("the checkpoints load");
@@ -260,8 +257,9 @@ pub(crate) mod tests {
 
     #[test]
     fn malformed_high_watermark_checkpoint_is_ignored() {
-        let valid = b"0\n2\nevents 0 1042\nevents 1 7\n";
-        let malformed: [&[u8]; 5] = [b"", b"\0\0\0\0", b"0\n3\nevents 0 1042\nevents 1 7\n", &valid[..28], &[0xff; 40]];
+        let no_checksum = b"0\n2\nevents 0 1042\nevents 1 7\n";
+        let malformed: [&[u8]; 6] =
+            [b"", b"\0\0\0\0", b"0\n3\nevents 0 1042\nevents 1 7\n", no_checksum, &no_checksum[..28], &[0xff; 40]];
         for contents in malformed {
             let disk = SimDisk::new(1);
             let dir = data_dir(&disk);

@@ -9,8 +9,9 @@ use chronik_config::HostPort;
 use chronik_env::Env;
 use chronik_env::fs::{self, DirLock, Disk, OpenMode};
 use chronik_env::sync_timer::SyncTimer;
-use chronik_env::task::Tasks;
+use chronik_env::task::{Tasks, is_worker_thread};
 use chronik_metadata::request::DiskState;
+use chronik_metadata_log::OldFormat;
 use chronik_protocol::Uuid;
 use chronik_protocol::types::BrokerId;
 use chronik_storage::LastShutdown;
@@ -37,9 +38,7 @@ const ALLOWED_IN_NEW_DIRECTORY: [&str; 7] =
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 /// The marker's contents before the broker epoch and a closing brace, in Kafka's format (KIP-966).
 const CLEAN_SHUTDOWN_PREFIX: &str = "{\"version\":0,\"brokerEpoch\":";
-/// Version of the data directory layout that this build writes. A directory with a higher version is refused, and one
-/// with a lower version is upgraded. Version 1 has an older metadata log format, which the `quorum` crate can still
-/// read. An upgrade must also update the copy of `meta.properties` in `quorum-members`, which takes precedence.
+/// Version of the data directory layout. A directory with any other version is refused.
 const FORMAT: u32 = 2;
 const MAX_META_BYTES: u64 = 64 * 1024;
 const MAX_CLUSTER_ID_BYTES: usize = 255;
@@ -66,6 +65,17 @@ pub enum DataDirError {
         dir: String,
         /// The `chronik.format` value in `meta.properties`.
         found: u32,
+    },
+    /// The directory has a format that this version of Chronik no longer reads.
+    #[error(
+        "data directory {dir} was written by an older version of Chronik and was left unchanged: {reason}. Start it \
+         with that version, and copy its data to a new cluster"
+    )]
+    TooOld {
+        /// Path of the data directory.
+        dir: String,
+        /// Description of the outdated part.
+        reason: String,
     },
     /// `meta.properties` is corrupt or was not written by Chronik.
     #[error("{file}: {problem}")]
@@ -152,12 +162,10 @@ pub(crate) struct DataDir {
     identity: ArcSwap<Identity>,
     /// The addresses in the `quorum-members` file.
     member_addresses: ArcSwap<Vec<HostPort>>,
-    /// The layout version that the directory had when it was opened.
-    format: u32,
     /// The broker epoch in the clean shutdown marker, which is -1 if the marker has none, or `None` if the broker's
     /// previous run did not end with a clean shutdown.
     clean_epoch: Option<i64>,
-    page_cache: PageCacheMarker,
+    page_cache: Arc<PageCacheMarker>,
     unclean: UncleanTracker,
     journal: Arc<Journal>,
     /// Subscribers are notified when the disk state changes, and when the disk becomes slow or stops being slow.
@@ -182,9 +190,22 @@ impl DataDir {
         let lock_file = path.join(LOCK);
         let was_locked = env.disk.exists(&lock_file).map_err(io)?;
         let lock = env.disk.lock(path, LOCK).map_err(io)?.ok_or_else(|| DataDirError::Locked { dir: dir.clone() })?;
+        // Chronik leaves nothing in a directory that it cannot use.
+        let remove_new_lock = |error: &DataDirError| {
+            use DataDirError::{NotEmpty, TooOld, UnsupportedFormat};
+            if matches!(error, NotEmpty { .. } | TooOld { .. } | UnsupportedFormat { .. }) && !was_locked {
+                _ = env.disk.remove_file(&lock_file);
+            }
+        };
+        // This check precedes every write, so that the version that wrote the directory can still start on it.
+        if let Some(old) = OldFormat::find(&*env.disk, path).map_err(io)? {
+            let error = DataDirError::TooOld { dir, reason: old.to_string() };
+            remove_new_lock(&error);
+            return Err(error);
+        }
         let member_addresses = members_file::restore(&*env.disk, path, &path.join(META_PROPERTIES)).map_err(io)?;
-        let (identity, format) = match read_identity(&*env.disk, path)? {
-            Some((found, format)) => {
+        let identity = match read_identity(&*env.disk, path).inspect_err(remove_new_lock)? {
+            Some(found) => {
                 if let Some(configured) = cluster_id.filter(|configured| *configured != found.cluster_id) {
                     return Err(DataDirError::ClusterIdMismatch {
                         dir,
@@ -196,23 +217,15 @@ impl DataDir {
                     BrokerId::NONE if is_configured => {
                         let identity = Identity { node_id, ..found };
                         write_identity(&*env.disk, path, &identity).map_err(io)?;
-                        (identity, format)
+                        identity
                     }
                     other if is_configured && other != node_id => {
                         return Err(DataDirError::NodeIdMismatch { dir, found: other, configured: node_id });
                     }
-                    _ => (found, format),
+                    _ => found,
                 }
             }
-            None => {
-                let identity = initialize(&env, path, node_id, cluster_id).inspect_err(|e| {
-                    if matches!(e, DataDirError::NotEmpty { .. }) && !was_locked {
-                        // The lock file is removed so that Chronik leaves nothing in a directory that it does not own.
-                        _ = env.disk.remove_file(&lock_file);
-                    }
-                })?;
-                (identity, FORMAT)
-            }
+            None => initialize(&env, path, node_id, cluster_id).inspect_err(remove_new_lock)?,
         };
         // Nothing may read, move or recover a log before the journal has been replayed.
         let journal =
@@ -220,12 +233,11 @@ impl DataDir {
         let clean_epoch = take_clean_marker(&*env.disk, path).map_err(io)?;
         let unclean = UncleanTracker::open(env.disk.clone(), path.to_owned(), clean_epoch.is_some()).map_err(io)?;
         Ok(DataDir {
-            page_cache: PageCacheMarker::new(env.disk.clone(), path),
+            page_cache: Arc::new(PageCacheMarker::new(env.disk.clone(), path)),
             env,
             path: path.to_owned(),
             identity: ArcSwap::from_pointee(identity),
             member_addresses: ArcSwap::from_pointee(member_addresses),
-            format,
             clean_epoch,
             unclean,
             journal: Arc::new(journal),
@@ -248,16 +260,6 @@ impl DataDir {
     pub(crate) fn restore_clean_marker(&self) -> io::Result<()> {
         let broker_epoch = self.clean_epoch.filter(|_| self.last_shutdown() == LastShutdown::Clean);
         broker_epoch.map_or(Ok(()), |broker_epoch| self.mark_clean(broker_epoch))
-    }
-
-    /// Upgrades `chronik.format` in `meta.properties`, so that older versions of Chronik refuse the directory. Call
-    /// this after the directory has been validated and before writing anything that an older version cannot read.
-    pub(crate) fn upgrade_format(&self) -> Result<(), DataDirError> {
-        if self.format >= FORMAT {
-            return Ok(());
-        }
-        let io = |source| DataDirError::Io { dir: self.path.display().to_string(), source };
-        write_identity(&*self.env.disk, &self.path, &self.identity()).map_err(io)
     }
 
     /// Writes the cluster ID and node ID to `meta.properties` when this node joins or bootstraps a cluster.
@@ -325,6 +327,10 @@ impl DataDir {
         &self.journal
     }
 
+    pub(super) fn env(&self) -> &Env {
+        &self.env
+    }
+
     pub(crate) fn tasks(&self) -> &dyn Tasks {
         &*self.env.tasks
     }
@@ -369,8 +375,22 @@ impl DataDir {
             error!(dir = %self.path.display(),
                 "the data directory has failed and rejects all further writes; resolve the cause, then restart the \
                  broker to recover its logs. Cause: {reason}");
-            self.page_cache.revoke();
+            let page_cache = self.page_cache.clone();
+            match is_worker_thread() {
+                true => self.env.tasks.run_blocking(Box::new(move || page_cache.revoke())),
+                false => page_cache.revoke(),
+            }
         }
+    }
+
+    /// Classifies the `error` of an attempt to `action`. A lack of disk space or file descriptors allows a retry, and
+    /// any other error fails the directory. Returns whether the caller may retry.
+    pub(super) fn handle_error(&self, action: &str, error: &io::Error) -> bool {
+        let is_retriable = fs::is_resource_exhausted(error);
+        if !is_retriable {
+            self.fail(&format!("cannot {action}: {error}"));
+        }
+        is_retriable
     }
 
     /// Returns whether the data directory's path still refers to the directory that was locked at startup, and marks
@@ -519,8 +539,8 @@ fn encode_identity(identity: &Identity) -> String {
     )
 }
 
-/// Reads the identity and layout version from `meta.properties`. Returns `None` if the file does not exist.
-fn read_identity(disk: &dyn Disk, path: &Path) -> Result<Option<(Identity, u32)>, DataDirError> {
+/// Reads the identity from `meta.properties`. Returns `None` if the file does not exist.
+fn read_identity(disk: &dyn Disk, path: &Path) -> Result<Option<Identity>, DataDirError> {
     let file = path.join(META_PROPERTIES);
     let invalid = |problem: &str| DataDirError::InvalidMetaProperties {
         file: file.display().to_string(),
@@ -538,8 +558,12 @@ fn read_identity(disk: &dyn Disk, path: &Path) -> Result<Option<(Identity, u32)>
     };
     let format = value("chronik.format")
         .ok_or_else(|| invalid("chronik.format is missing, so the file was not written by Chronik"))?;
-    let found =
+    let found: u32 =
         format.parse().map_err(|_| invalid("the directory's format version (chronik.format) is not a number"))?;
+    if found < FORMAT {
+        let reason = format!("it has chronik.format={found}, but this version needs {FORMAT}");
+        return Err(DataDirError::TooOld { dir: path.display().to_string(), reason });
+    }
     if found > FORMAT {
         return Err(DataDirError::UnsupportedFormat { dir: path.display().to_string(), found });
     }
@@ -557,5 +581,5 @@ fn read_identity(disk: &dyn Disk, path: &Path) -> Result<Option<(Identity, u32)>
             .and_then(decode_id)
             .ok_or_else(|| invalid("directory.id is missing or invalid"))?,
     };
-    Ok(Some((identity, found)))
+    Ok(Some(identity))
 }

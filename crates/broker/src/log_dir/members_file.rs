@@ -1,5 +1,6 @@
-//! The `quorum-members` file, which lets a cluster node rejoin after it has lost other files (decision 0045).
-//! It contains a copy of `meta.properties`, the addresses of the quorum members and a checksum.
+//! The `quorum-members` file, which lets a cluster node rejoin after it has lost other files
+//! (`docs/decisions/quorum.md`). It contains a copy of `meta.properties`, the addresses of the quorum members and a
+//! checksum.
 
 use std::io;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The `.page-cache` file, which tells a process crash from a reboot (decision 0066).
+//! The `.page-cache` file, which tells a process crash from a reboot (`docs/decisions/transactions.md`).
 //!
 //! The file names a process and the page cache that holds its unflushed writes. If the next process finds the same
 //! cache, none of those writes is lost. A missing or different file means that they may be, so it is never flushed.

@@ -1,5 +1,5 @@
-//! The disk space that is reserved for metadata, so that topics and records can be deleted on a full disk (decision
-//! 0048).
+//! The disk space that is reserved for metadata, so that topics and records can be deleted on a full disk
+//! (`docs/decisions/storage.md`).
 //!
 //! A placeholder file occupies the space. [`ReservingDisk`] wraps the broker's disk: if an important write finds the
 //! disk full, it shrinks the placeholder and repeats the write. Until the placeholder has regained its size, less

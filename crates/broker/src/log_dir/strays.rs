@@ -15,21 +15,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use chronik_protocol::types::{Offset, TopicId, TopicName};
+use chronik_protocol::types::{Offset, PartitionKey, TopicId, TopicName};
 use chronik_storage::checkpoint::{self, Offsets};
 use chronik_storage::partition_metadata::{decode_id, encode_id};
 use chronik_storage::{CheckpointedOffsets, OpenError};
 use parking_lot::Mutex;
 use tracing::warn;
 
-use crate::log_dir::DataDir;
-use crate::log_dir::log_dirs::parse_dir_name;
-use chronik_protocol::types::PartitionKey;
+use crate::log_dir::partition_dirs::parse_dir_name;
+use crate::log_dir::{DataDir, LogDir};
 
 const STRAY_DIR: &str = "stray";
 
-/// Names of the checkpoint files in `stray/<topic id>/`, which holds partitions that the metadata does not assign to
-/// this broker.
+/// Names of the checkpoint files in `stray/<topic id>/`.
 const CHECKPOINTS: [&str; 3] = [checkpoint::RECOVERY_POINT, checkpoint::LOG_START, checkpoint::HIGH_WATERMARK];
 
 /// Config key in a CreateTopics request that restores a topic from partitions that were moved to `stray/` because the
@@ -41,16 +39,13 @@ pub(crate) const STRAY_TOPIC_ID: &str = "stray.topic.id";
 pub(crate) struct Stray {
     pub(crate) key: PartitionKey,
     pub(crate) topic: TopicName,
-    /// The log's recovery point and log start offset at the time when the broker moved the partition's directory to
-    /// `stray/`, because the metadata did not assign the partition to this broker.
+    /// The log's recovery point and log start offset when it was moved.
     pub(crate) checkpointed: CheckpointedOffsets,
-    /// The log's checkpointed high watermark when its directory was set aside in `stray/` because the partition was not
-    /// assigned to this broker.
+    /// The log's checkpointed high watermark when it was moved.
     pub(crate) high_watermark: Offset,
 }
 
-/// The stray partitions: those found on disk that the metadata does not assign to this broker, and that are kept in
-/// `stray/` instead of being deleted. Callers must hold the `Partitions::opening` lock to change them.
+/// The partitions in `stray/`. Callers must not change them while a log is being opened.
 pub(crate) struct Strays {
     dir: Arc<DataDir>,
     partitions: Mutex<BTreeMap<PartitionKey, Stray>>,
@@ -69,8 +64,7 @@ impl Strays {
         self.root().join(encode_id(topic_id))
     }
 
-    /// Loads the list of partitions that earlier runs moved to `stray/` because the metadata did not assign them to
-    /// this broker.
+    /// Loads the list of partitions that earlier runs moved to `stray/`.
     pub(crate) fn load(&self) -> io::Result<()> {
         let disk = self.dir.disk();
         let mut found = BTreeMap::new();
@@ -121,8 +115,7 @@ impl Strays {
         self.partitions.lock().values().cloned().collect()
     }
 
-    /// Returns whether `stray/` holds partitions of a topic with this name. They were moved there because the metadata
-    /// did not assign them to this broker.
+    /// Returns whether `stray/` holds partitions of a topic with this name.
     pub(crate) fn has_topic(&self, name: &str) -> bool {
         self.partitions.lock().values().any(|stray| stray.topic.as_str() == name)
     }
@@ -174,9 +167,8 @@ impl Strays {
         }
     }
 
-    /// Creates `stray/<topic id>/` for each topic in `strays`, the partitions that the metadata does not assign to this
-    /// broker, and writes their checkpoint entries there.
-    pub(crate) fn prepare(&self, strays: &[Stray]) -> io::Result<()> {
+    /// Creates `stray/<topic id>/` for each topic in `strays`, and writes their checkpoint entries there.
+    fn prepare(&self, strays: &[Stray]) -> io::Result<()> {
         let disk = self.dir.disk();
         for topic_strays in strays.chunk_by(|a, b| a.key.topic_id == b.key.topic_id) {
             let dir = self.dir_of(topic_strays[0].key.topic_id);
@@ -201,7 +193,7 @@ impl Strays {
 
     /// Moves the directories of stray partitions (those that the metadata does not assign to this broker) into the
     /// directories created by [`Strays::prepare`]. Returns the partitions that could not be moved, each with its error.
-    pub(crate) fn set_aside<'a>(&self, strays: &'a [Stray]) -> Vec<(&'a Stray, io::Error)> {
+    fn set_aside<'a>(&self, strays: &'a [Stray]) -> Vec<(&'a Stray, io::Error)> {
         let disk = self.dir.disk();
         let mut failed = Vec::new();
         for stray in strays {
@@ -219,7 +211,7 @@ impl Strays {
     ///
     /// `recover` runs first and must leave the log cleanly closed, so that after a crash the partition is either still
     /// in `stray/` or fully recovered.
-    pub(crate) fn restore(
+    pub(super) fn restore(
         &self,
         key: PartitionKey,
         path: &Path,
@@ -252,14 +244,84 @@ impl Strays {
         Ok(())
     }
 
-    /// Stops tracking a deleted topic's partitions in `stray/`, the directory for partitions that the metadata does not
-    /// assign to this broker. Returns the topic's subdirectory for the caller to delete, or `None` if the topic has no
-    /// partitions there.
-    pub(crate) fn forget(&self, topic_id: TopicId) -> Option<PathBuf> {
+    /// Stops tracking a deleted topic. Returns its subdirectory, if it has one, for the caller to delete.
+    fn forget(&self, topic_id: TopicId) -> Option<PathBuf> {
         let mut partitions = self.partitions.lock();
         let before = partitions.len();
         partitions.retain(|key, _| key.topic_id != topic_id);
         (partitions.len() < before).then(|| self.dir_of(topic_id))
+    }
+}
+
+impl LogDir {
+    /// Describes a log that is about to be moved to `stray/`.
+    pub(crate) fn stray(&self, topic: &TopicName, key: PartitionKey) -> Stray {
+        Stray {
+            key,
+            topic: topic.clone(),
+            checkpointed: self.checkpoints.get(topic.as_str(), key.index),
+            high_watermark: self.checkpoints.high_watermark(topic.as_str(), key.index),
+        }
+    }
+
+    /// Moves the directories of partitions that are not assigned to this broker to `stray/`, and removes their entries
+    /// from the checkpoint files. Returns the partitions that could not be moved, each with its error.
+    pub(crate) fn set_aside(&self, strays: &[Stray]) -> io::Result<Vec<(PartitionKey, io::Error)>> {
+        if strays.is_empty() {
+            return Ok(Vec::new());
+        }
+        for Stray { key, topic, .. } in strays {
+            warn!(
+                topic = %topic, partition = %key.index, topic_id = %encode_id(key.topic_id),
+                "the partition is not assigned to this broker and the metadata does not record its topic as deleted; \
+                 moving its data to stray/ instead of deleting it"
+            );
+        }
+        self.strays.prepare(strays)?;
+        // The partitions' checkpointed offsets must be removed before their directories move to `stray/`. In the
+        // opposite order, a new topic with the same name could be created in between and inherit the old offsets.
+        strays.iter().for_each(|stray| self.checkpoints.remove(stray.topic.as_str(), stray.key.index));
+        self.checkpoints.write()?;
+        let not_moved = self.strays.set_aside(strays);
+        for (Stray { key, topic, checkpointed, high_watermark }, e) in &not_moved {
+            warn!(topic = %topic, partition = %key.index,
+                "cannot move the partition to stray/ (where partitions not assigned to this broker are kept); \
+                 leaving its directory in place: {e}");
+            let CheckpointedOffsets { recovery_point, log_start_offset } = *checkpointed;
+            self.checkpoints.set_offsets(topic.as_str(), key.index, recovery_point, log_start_offset);
+            self.checkpoints.set_high_watermark(topic.as_str(), key.index, *high_watermark);
+        }
+        Ok(not_moved.into_iter().map(|(stray, e)| (stray.key, e)).collect())
+    }
+
+    /// Deletes the partitions of a deleted topic from `stray/`, where the data of unassigned partitions is kept.
+    pub(crate) fn remove_strays(&self, topic_id: TopicId) {
+        if let Some(dir) = self.strays.forget(topic_id) {
+            self.directories.remove_later(dir);
+        }
+    }
+
+    /// Frees a partition directory that another topic with the same name occupies, by moving it to `stray/`.
+    ///
+    /// The directory may also be the partition's own, with a corrupt topic ID. If the partition `is_replicated`, its
+    /// recovery point is therefore kept, so that the new log counts as having lost its records.
+    pub(super) fn vacate_directory(
+        &self,
+        topic: &TopicName,
+        occupant: PartitionKey,
+        is_replicated: bool,
+    ) -> io::Result<()> {
+        let strays = [self.stray(topic, occupant)];
+        let error = if is_replicated {
+            warn!(topic = %topic, partition = %occupant.index, stray_topic_id = %encode_id(occupant.topic_id),
+                "the partition's directory has an unknown or corrupt topic ID; moving it to stray/ and replicating \
+                 the partition again");
+            self.strays.prepare(&strays)?;
+            self.strays.set_aside(&strays).pop().map(|(_, error)| error)
+        } else {
+            self.set_aside(&strays)?.pop().map(|(_, error)| error)
+        };
+        error.map_or(Ok(()), Err)
     }
 }
 

@@ -32,6 +32,7 @@ pub(crate) struct ApiStats {
     pub(crate) recent: RecentLatencies,
 }
 
+#[derive(Default)]
 pub(crate) struct Metrics {
     /// Statistics per API, in the order of `api::TABLE`.
     pub(crate) requests: Vec<ApiStats>,
@@ -52,28 +53,12 @@ pub(crate) struct Metrics {
     pub(crate) metadata_replication_rate: RecentRate,
 }
 
-impl Default for Metrics {
-    fn default() -> Self {
-        let requests = api::TABLE.iter().map(|row| ApiStats { key: row.key, name: row.name, ..ApiStats::default() });
-        Metrics {
-            requests: requests.collect(),
-            errors: Mutex::default(),
-            http_responses: Mutex::default(),
-            limit_hits: LimitHits::default(),
-            jwks_failures: Counter::default(),
-            throttled_requests: Counter::default(),
-            records_in: Counter::default(),
-            bytes_in: Counter::default(),
-            bytes_out: Counter::default(),
-            fetch_partition_checks: Counter::default(),
-            worker_utilization: RecentRate::default(),
-            metadata_append_rate: RecentRate::default(),
-            metadata_replication_rate: RecentRate::default(),
-        }
-    }
-}
-
 impl Metrics {
+    pub(crate) fn new() -> Self {
+        let requests = api::TABLE.iter().map(|row| ApiStats { key: row.key, name: row.name, ..ApiStats::default() });
+        Metrics { requests: requests.collect(), ..Metrics::default() }
+    }
+
     pub(crate) fn api(&self, api_key: i16) -> Option<&ApiStats> {
         self.requests.binary_search_by_key(&api_key, |row| row.key).ok().map(|row| &self.requests[row])
     }

@@ -1,4 +1,4 @@
-//! Tracks the roles that this node had before a request reached its socket (decision 0066).
+//! Tracks the roles that this node had before a request reached its socket (`docs/decisions/failover.md`).
 //!
 //! The metadata at the time of a read does not show them, because a paused node can lose and regain a role while the
 //! request is unread. A socket therefore adopts new roles only when it is found empty after they were published.

@@ -1,5 +1,5 @@
 //! Connection counting and admission control: enforces the broker, listener and per-IP connection limits, and
-//! decides how long unauthenticated connections wait and stay open (decision 0072).
+//! decides how long unauthenticated connections wait and stay open (`docs/decisions/limits.md`).
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};

@@ -1,18 +1,16 @@
 //! Delays client requests until the broker has finished starting.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use chronik_metadata_log::ReadMark;
 use chronik_protocol::types::Offset;
-use tokio::sync::Notify;
+use tokio::sync::SetOnce;
 
 use crate::kafka::dispatch::Api;
 
 #[derive(Default)]
 pub(crate) struct StartupGate {
-    api: OnceLock<Arc<Api>>,
-    /// The signal that wakes the waiting requests, in arrival order, when the broker has finished starting.
-    opened: Notify,
+    api: SetOnce<Arc<Api>>,
 }
 
 impl StartupGate {
@@ -20,7 +18,6 @@ impl StartupGate {
     pub(crate) fn open(&self, api: Arc<Api>) {
         // `set` cannot fail, because a broker starts only once.
         let _ = self.api.set(api);
-        self.opened.notify_waiters();
     }
 
     /// Returns the request handler, or `None` if the broker is still starting.
@@ -40,14 +37,6 @@ impl StartupGate {
 
     /// Waits until the broker has started and returns the request handler.
     pub(super) async fn wait(&self) -> Arc<Api> {
-        loop {
-            let opened = self.opened.notified();
-            match self.api.get() {
-                Some(api) => return api.clone(),
-                // No wakeup is lost, because the `opened` future was created before the check above and receives every
-                // later notification.
-                None => opened.await,
-            }
-        }
+        self.api.wait().await.clone()
     }
 }

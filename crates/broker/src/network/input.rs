@@ -177,18 +177,13 @@ impl FrameReader {
     /// Removes all complete frames from the buffer and passes each to `on_frame` without its length prefix.
     pub(crate) fn drain_frames(&mut self, mut on_frame: impl FnMut(Bytes)) -> Result<(), InputError> {
         let mut end = 0;
-        let mut malformed = None;
-        loop {
+        let next_frame = loop {
             let data = &self.data()[end..];
             match self.parse_frame_size(data) {
                 Ok(Some(size)) if size <= data.len() => end += size,
-                Ok(_) => break,
-                Err(e) => {
-                    malformed = Some(e);
-                    break;
-                }
+                incomplete_or_malformed => break incomplete_or_malformed,
             }
-        }
+        };
         if end > 0
             && let Some(block) = self.block.take()
         {
@@ -208,7 +203,7 @@ impl FrameReader {
                 at += size;
             }
         }
-        malformed.map_or(Ok(()), Err)
+        next_frame.map(drop)
     }
 
     fn parse_frame_size(&self, data: &[u8]) -> Result<Option<usize>, InputError> {

@@ -129,8 +129,8 @@ pub(crate) fn accept(network: &Arc<Network>, mut bound: BoundListener) {
     let detector = NodeDetector::new();
     let queue = Arc::default();
     let network = network.clone();
-    tasks.spawn_control(Box::pin(async move {
-        let mut stop = network.stop.clone();
+    let stop = network.stop.clone();
+    let work = async move {
         let mut arrival = Arrival::BEFORE_START;
         let mut arrivals = network.arrivals.watch(arrival);
         loop {
@@ -144,12 +144,7 @@ pub(crate) fn accept(network: &Arc<Network>, mut bound: BoundListener) {
                 }
                 accepted
             });
-            let accepted = tokio::select! {
-                biased;
-                () = stop.wait() => return,
-                accepted = accept => accepted,
-            };
-            match accepted {
+            match accept.await {
                 Ok(incoming) => admit(&network, incoming, arrival, bound.listener, &pools, &detector, &queue),
                 Err(e) => {
                     log_limited!(network.env.log_limiter, warn, bound.listener, listener = %bound.address,
@@ -158,7 +153,8 @@ pub(crate) fn accept(network: &Arc<Network>, mut bound: BoundListener) {
                 }
             }
         }
-    }));
+    };
+    stop.spawn(&*tasks, Box::pin(work));
 }
 
 /// Spawns a task that closes client connections while the broker is fenced for its disk. A connection normally closes

@@ -19,7 +19,8 @@ pub(super) const MAX_UNSENT_BYTES: usize = 1024 * 1024;
 /// The number of unsent responses at which a connection stops starting new requests, however small they are.
 const MAX_UNSENT_RESPONSES: usize = 1024;
 /// The number of bytes copied from a file per write if the stream does not support `sendfile`, as with TLS.
-/// It is a multiple of the TLS record size, and fits into the send buffer of a TLS stream (decision 0065).
+/// It is a multiple of the TLS record size, and fits into the send buffer of a TLS stream
+/// (`docs/decisions/protocol.md`).
 const COPY_CHUNK_BYTES: usize = 240 * 1024;
 /// The position of the copied bytes in their page-aligned block. TLS copies each record to 5 bytes past a page
 /// boundary, which is several times slower on some CPUs if the source is at that boundary.

@@ -4,7 +4,7 @@
 //! start, such as Produce, may overlap with each other, so pipelined Produce requests can share an fsync.
 
 use std::collections::VecDeque;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use chronik_env::net::BoxFuture;
@@ -47,10 +47,7 @@ impl InFlightRequest {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if let PendingResponse::Running(future) = &mut self.response {
             let abandoned = || Reply::Close("the request failed unexpectedly".to_owned()).into();
-            match offload::poll(future, cx, abandoned) {
-                Poll::Ready(handled) => self.response = PendingResponse::Ready(handled),
-                Poll::Pending => return Poll::Pending,
-            }
+            self.response = PendingResponse::Ready(ready!(offload::poll(future, cx, abandoned)));
         }
         Poll::Ready(())
     }

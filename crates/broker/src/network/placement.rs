@@ -1,5 +1,5 @@
 //! Chooses the thread that serves a connection, so that Raft messages and heartbeats never wait behind clients
-//! (decision 0039).
+//! (`docs/decisions/quorum.md`).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Connections that carry the Kafka requests of an HTTP client. They are served like any other connection, so the same
-//! ACLs, quotas and audit rules apply (decision 0062).
+//! ACLs, quotas and audit rules apply (`docs/decisions/tools.md`).
 
 use std::io;
 use std::sync::{Arc, Weak};

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use chronik_config::TopicConfig;
 use chronik_metadata::Image;
-use chronik_metadata::feature_level::Feature;
 use chronik_metadata::image::{Configs, MIN_INSYNC_REPLICAS};
 use chronik_protocol::min_isr::MinIsr;
 
@@ -18,7 +17,6 @@ use super::{Partition, Partitions};
 impl Partitions {
     /// Applies changes of leaders, ISRs and `min.insync.replicas`.
     pub(crate) fn apply_roles(&self, old_image: &Image, new_image: &Image) {
-        self.enable_journal(new_image);
         let has_changed = |old: &Configs, new: &Configs| old.get(MIN_INSYNC_REPLICAS) != new.get(MIN_INSYNC_REPLICAS);
         let reconfigured = self.reconfigured(old_image, new_image, has_changed);
         // `min.insync.replicas` is raised before an ISR shrinks, because the ELR depends on the new value. It is
@@ -34,20 +32,13 @@ impl Partitions {
             if metadata.leader == node_id && !partition.is_leader() {
                 self.apply_log_start(&partition, metadata);
             }
-            if metadata.partition_epoch > partition.partition_epoch() {
+            if metadata.partition_epoch > partition.published().partition_epoch() {
                 partition.set_removal_bound(new_image.removal_bound(partition.key));
                 partition.apply_metadata(node_id, metadata, self.env.clock.monotonic_ms() as i64);
             }
         }
         for (partition, config) in &reconfigured {
             partition.set_min_insync_replicas(MinIsr(config.min_insync_replicas));
-        }
-    }
-
-    /// Enables the journal if no node can return to a version that would ignore it after a power loss.
-    pub(super) fn enable_journal(&self, image: &Image) {
-        if image.supports(Feature::Journal) {
-            self.dir.journal().enable();
         }
     }
 
@@ -58,15 +49,15 @@ impl Partitions {
             partition.set_config(config, options);
         }
         if self.settings.dynamic_configs(old_image) != self.settings.dynamic_configs(new_image) {
-            self.retention_due_ms.lock().clear();
+            self.retention.stop_skipping(..);
         }
         for topic_id in new_image.reconfigured_topics(old_image) {
-            self.retention_due_ms.lock().extract_if(super::keys_of(topic_id), |_, _| true).for_each(drop);
+            self.retention.stop_skipping(super::keys_of(topic_id));
         }
         for (partition, metadata) in self.changed(old_image, new_image) {
             self.apply_log_start(&partition, metadata);
         }
-        self.queue_segment_deletions(old_image, new_image);
+        self.retention.queue_segment_deletions(self.settings.node_id(), old_image, new_image);
     }
 
     /// Returns the open partitions whose metadata differs between the images, each with its new metadata.
@@ -113,7 +104,7 @@ impl Partitions {
 
     fn apply_log_start(&self, partition: &Partition, metadata: &chronik_metadata::Partition) {
         let offset = metadata.log_start_offset;
-        let is_new = offset > partition.offsets().log_start.min(partition.committed_start());
+        let is_new = offset > partition.offsets().log_start.min(partition.published().committed_start());
         if is_new && metadata.has_replica_on(self.settings.node_id()) {
             partition.advance_log_start(offset, self.env.clock.wall_ms());
         }

@@ -1,16 +1,16 @@
 //! Selects the partitions to compact, and reports their progress to the controller, which derives the removal bounds
-//! from it (decision 0046).
+//! from it (`docs/decisions/compaction.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_config::TopicConfig;
 use chronik_env::task::{Pool, blocking_on};
-use chronik_metadata::Image;
-use chronik_metadata::feature_level::Feature;
 use chronik_metadata::request::{CompactedReplica, ReportCompaction};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionKey};
 use chronik_storage::compaction::CompactionOptions;
+use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::Partitions;
@@ -31,8 +31,8 @@ struct Progress {
 }
 
 /// The task that compacts the logs, with what it remembers between runs.
-#[derive(Default)]
 pub(crate) struct LogCleaner {
+    partitions: Arc<Partitions>,
     /// The reports that a controller has received, each with that controller's epoch or an earlier one.
     reported: BTreeMap<PartitionKey, (LeaderEpoch, CompactedReplica)>,
     /// The last logged value of [`Progress::blocking_brokers`].
@@ -40,15 +40,68 @@ pub(crate) struct LogCleaner {
 }
 
 impl LogCleaner {
-    /// Compacts the logs that are due, and sends the controller the progress that it does not know yet.
-    pub(crate) async fn run_once(&mut self, partitions: &Arc<Partitions>) {
-        let shared = partitions.clone();
-        let compacted = blocking_on(&*partitions.env.tasks, Pool::Background, move || shared.compact()).await;
-        let Some(progress) = compacted else { return };
-        if !partitions.controller.image().supports(Feature::RemovalBounds) {
-            return;
+    pub(crate) fn new(partitions: Arc<Partitions>) -> Self {
+        LogCleaner { partitions, reported: BTreeMap::new(), blocking_brokers: BTreeSet::new() }
+    }
+
+    /// Compacts the logs that are due every `log.cleaner.backoff.ms`. `min_backoff` prevents a busy loop.
+    pub(crate) async fn run(mut self, min_backoff: Duration) {
+        let tasks = self.partitions.env.tasks.clone();
+        loop {
+            let backoff = Duration::from_millis(self.partitions.settings.config().log_cleaner_backoff_ms);
+            sleep(backoff.max(min_backoff)).await;
+            let compacted = blocking_on(&*tasks, Pool::Background, move || (self.compact(), self)).await;
+            let Some((progress, cleaner)) = compacted else { return };
+            self = cleaner;
+            self.log_blocked(&progress);
+            self.report(progress).await;
         }
-        self.log_blocked(&progress);
+    }
+
+    /// Compacts the open partitions whose `cleanup.policy` includes `compact`. Closed logs can be skipped because an
+    /// idle log is not closed while it has data to compact, and replica fetchers keep replicated logs open. Blocks the
+    /// calling thread.
+    fn compact(&self) -> Progress {
+        let partitions = &self.partitions;
+        let keys: Vec<_> = partitions.all_open().iter().map(|partition| partition.key).collect();
+        let mut progress = Progress::default();
+        for key in keys {
+            let should_continue = || !partitions.is_stopping() && !partitions.log_dir.has_failed();
+            if !should_continue() || !partitions.settings.config().log_cleaner_enable {
+                break;
+            }
+            // Partitions are looked up one at a time, because holding a reference to a partition prevents its log from
+            // being closed when idle.
+            let open = partitions.get_if_open(key.topic_id, key.index);
+            let Some(partition) = open.filter(|open| open.config().cleanup_policy.compact) else { continue };
+            let (metadata, bound) = {
+                let image = partitions.controller.image();
+                (image.partition(key.topic_id, key.index).cloned(), image.removal_bound(key))
+            };
+            let Some(metadata) = metadata else { continue };
+            let options = partitions.compaction_options(&partition.config());
+            let now_ms = partitions.env.clock.wall_ms();
+            // Only a partition that has never had another replica is compacted without a bound.
+            let bound = bound.or_else(|| (metadata.replicas().len() > 1).then(Default::default));
+            partition.compact(metadata.leader_epoch, bound, options, now_ms, &should_continue);
+            let Some(offset) = bound.and_then(|_| partition.compacted_beyond_bound()) else { continue };
+            if metadata.isr().len() == metadata.replicas().len() {
+                let topic_id = key.topic_id;
+                let partition_epoch = metadata.partition_epoch;
+                let replica = CompactedReplica { topic_id, partition: key.index, partition_epoch, offset };
+                progress.replicas.insert(key, replica);
+            } else if partition.is_leader() {
+                progress.blocked_partitions += 1;
+                let out_of_sync = metadata.replicas().iter().filter(|id| !metadata.isr().contains(id));
+                progress.blocking_brokers.extend(out_of_sync);
+            }
+        }
+        progress
+    }
+
+    /// Sends the controller the progress that it does not know yet.
+    async fn report(&mut self, progress: Progress) {
+        let partitions = &self.partitions;
         let epoch = partitions.controller.image().epoch();
         self.reported.retain(|key, (sent_in, sent)| *sent_in == epoch && progress.replicas.get(key) == Some(&*sent));
         let mut unreported = Vec::from_iter(progress.replicas);
@@ -78,59 +131,11 @@ impl LogCleaner {
 }
 
 impl Partitions {
-    /// Compacts the open partitions whose `cleanup.policy` includes `compact`. Closed logs can be skipped because an
-    /// idle log is not closed while it has data to compact, and replica fetchers keep replicated logs open. Blocks the
-    /// calling thread.
-    fn compact(&self) -> Progress {
-        let keys: Vec<_> = self.all_open().iter().map(|partition| partition.key).collect();
-        let mut progress = Progress::default();
-        for key in keys {
-            let should_continue = || !self.is_stopping() && !self.dir.has_failed();
-            if !should_continue() || !self.settings.config().log_cleaner_enable {
-                break;
-            }
-            // Partitions are looked up one at a time, because holding a reference to a partition prevents its log from
-            // being closed when idle.
-            let open = self.open.read().get(&key).cloned();
-            let Some(partition) = open.filter(|open| open.config().cleanup_policy.compact) else { continue };
-            let (metadata, bound) = {
-                let image = self.controller.image();
-                (image.partition(key.topic_id, key.index).cloned(), image.removal_bound(key))
-            };
-            let Some(metadata) = metadata else { continue };
-            let options = self.compaction_options(&partition.config());
-            let now_ms = self.env.clock.wall_ms();
-            // Only a partition that has never had another replica is compacted without a bound.
-            let bound = bound.or_else(|| (metadata.replicas().len() > 1).then(Default::default));
-            partition.compact(metadata.leader_epoch, bound, options, now_ms, &should_continue);
-            let Some(offset) = bound.and_then(|_| partition.compacted_beyond_bound()) else { continue };
-            if metadata.isr().len() == metadata.replicas().len() {
-                let topic_id = key.topic_id;
-                let partition_epoch = metadata.partition_epoch;
-                let replica = CompactedReplica { topic_id, partition: key.index, partition_epoch, offset };
-                progress.replicas.insert(key, replica);
-            } else if partition.is_leader() {
-                progress.blocked_partitions += 1;
-                let out_of_sync = metadata.replicas().iter().filter(|id| !metadata.isr().contains(id));
-                progress.blocking_brokers.extend(out_of_sync);
-            }
-        }
-        progress
-    }
-
     pub(super) fn needs_compaction(&self, partition: &Partition) -> bool {
         let config = partition.config();
         config.cleanup_policy.compact
             && self.settings.config().log_cleaner_enable
             && partition.needs_compaction(self.compaction_options(&config))
-    }
-
-    /// Returns whether a replica is outside the ISR and ends below the removal bound. It must then not serve reads,
-    /// because it may contain records whose tombstones the other replicas have removed.
-    pub(crate) fn may_lack_tombstones(&self, image: &Image, replica: &Partition) -> bool {
-        let is_in_sync = |metadata: &chronik_metadata::Partition| metadata.isr().contains(&self.settings.node_id());
-        image.removal_bound(replica.key).is_some_and(|bound| replica.offsets().log_end < bound.offset)
-            && !image.partition(replica.key.topic_id, replica.key.index).is_some_and(is_in_sync)
     }
 
     fn compaction_options(&self, config: &TopicConfig) -> CompactionOptions {

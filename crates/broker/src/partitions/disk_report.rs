@@ -1,4 +1,5 @@
-//! Measures the logs and the free disk space for the controller's automatic reassignments (decision 0068).
+//! Measures the logs and the free disk space for the controller's automatic reassignments
+//! (`docs/decisions/operations.md`).
 
 use std::io;
 
@@ -42,9 +43,10 @@ impl Partitions {
         let mut parts = leading.chunks(MAX_REPORTED_REPLICAS);
         let leading = parts.nth(round % parts.len().max(1)).unwrap_or_default().to_vec();
 
-        let space = self.dir.disk().space(self.dir.path())?;
+        let dir = self.log_dir.data_dir();
+        let space = dir.disk().space(dir.path())?;
         // A disk that has run out of inodes or quota still has free bytes.
-        let free_bytes = if self.dir.health().is_full() { 0 } else { space.free_bytes };
+        let free_bytes = if dir.health().is_full() { 0 } else { space.free_bytes };
         Ok(ReportDiskSpace {
             broker_id,
             broker_epoch,

@@ -4,12 +4,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use chronik_env::fs::{is_resource_exhausted, map_concurrently};
-use chronik_protocol::types::{PartitionId, PartitionKey};
-use tracing::{error, warn};
+use chronik_env::fs::map_concurrently;
+use chronik_protocol::types::PartitionKey;
+use chronik_replication::{Condition, Consequence};
+use tracing::warn;
 
 use super::{ListedOffsets, Partition, Partitions};
-use crate::context::topics::META;
 
 /// The number of concurrent fsyncs in a checkpoint of the journal. It leaves an fsync thread free for large batches.
 const CHECKPOINT_SYNCS: usize = 3;
@@ -35,23 +35,12 @@ impl Partitions {
                 self.update_checkpoint(&partition);
             }
         }
-        self.update_metadata_checkpoint();
-        self.write_checkpoints();
-    }
-
-    /// Waits until the journal has a full file for [`Partitions::checkpoint_journal`] to retire.
-    pub(crate) async fn wait_for_full_journal(&self) {
-        while !self.dir.journal().needs_checkpoint() || self.dir.has_failed() || self.is_stopping() {
-            self.group_commit.checkpoint_due.notified().await;
-        }
+        self.log_dir.checkpoint(&self.controller, |key| self.open.read().is_open(&key));
     }
 
     /// Flushes the logs that have batches in the journal, so that its space can be reused. Blocks the calling thread.
     pub(crate) fn checkpoint_journal(&self) {
-        if let Err(e) = self.dir.journal().checkpoint(|keys| self.flush_journaled(keys)) {
-            self.dir.fail(&format!("cannot reuse a file of the journal: {e}"));
-        }
-        self.group_commit.checkpoint_due.notify_one();
+        self.log_dir.committer().checkpoint(|keys| self.flush_journaled(keys));
     }
 
     /// Flushes the logs of `keys`, a few at a time, and returns whether all of them are flushed.
@@ -73,7 +62,7 @@ impl Partitions {
                 return false;
             }
         }
-        running.into_iter().all(finish) && !self.dir.has_failed()
+        running.into_iter().all(finish) && !self.log_dir.has_failed()
     }
 
     /// Writes the high watermark checkpoint if the high watermark of a replicated partition has advanced. A partition
@@ -83,43 +72,16 @@ impl Partitions {
         let mut has_advanced = false;
         for partition in self.all_open() {
             let metadata = image.partition(partition.key.topic_id, partition.key.index);
-            if partition.is_suspect() && metadata.is_some_and(|state| state.isr().contains(&self.settings.node_id())) {
-                partition.clear_suspect();
+            if partition.published().health().has(Condition::Suspect)
+                && metadata.is_some_and(|state| state.isr().contains(&self.settings.node_id()))
+            {
+                partition.with_log(|log| log.clear_suspect());
             }
             has_advanced |=
                 metadata.is_some_and(|metadata| metadata.replicas().len() > 1) && partition.checkpoint_high_watermark();
         }
-        if !has_advanced || self.is_stopping() || !self.dir.check_in_place() || self.dir.has_failed() {
-            return;
-        }
-        match self.checkpoints.write_high_watermarks() {
-            Ok(()) => {}
-            // The entries remain marked as changed, so the next full checkpoint writes them or reports the error.
-            Err(e) if is_resource_exhausted(&e) => {}
-            Err(e) => self.dir.fail(&format!("cannot write the high watermark checkpoint: {e}")),
-        }
-    }
-
-    fn write_checkpoints(&self) {
-        if self.dir.has_failed() {
-            return;
-        }
-        if let Err(e) = self.checkpoints.write() {
-            return warn!("cannot write the checkpoint files: {e}");
-        }
-        // Closed partitions no longer need crash recovery, so they are removed from the list of those that do. Another
-        // thread may be adding a partition to the list. That partition is kept, because it is marked as open first.
-        match self.dir.unclean().retain(|key| self.open.read().is_open(&key)) {
-            Ok(()) => {}
-            Err(e) if is_resource_exhausted(&e) => {
-                warn!(
-                    "cannot remove closed partitions from the unclean partition list (the logs to recover after a \
-                     crash); retrying at the next checkpoint: {e}"
-                )
-            }
-            Err(e) => self
-                .dir
-                .fail(&format!("cannot write the unclean partition list (the logs to recover after a crash): {e}")),
+        if has_advanced && !self.is_stopping() {
+            self.log_dir.checkpoint_high_watermarks();
         }
     }
 
@@ -128,35 +90,35 @@ impl Partitions {
     pub(super) fn evict(&self, partition: &Arc<Partition>) -> bool {
         // An idle partition has exactly two `Arc` references: one in the map of open partitions and one held by the
         // caller.
-        let is_in_use = || Arc::strong_count(partition) > 2 || partition.has_waiters();
+        let is_in_use = || Arc::strong_count(partition) > 2 || partition.published().watches().has_fetches();
         // An idle log stays open in three cases. If its oldest segment has no record timestamps, reopening would reset
         // the age that retention uses. If it has data to compact, closing would stop its compaction. If it is
         // incomplete, closing would stop its repair.
-        if self.dir.has_failed()
+        if self.log_dir.has_failed()
             || is_in_use()
             || partition.oldest_expires_ms().is_none()
             || self.needs_compaction(partition)
-            || partition.is_incomplete()
+            || partition.published().health().requires(Consequence::StayOpen)
         {
             return false;
         }
         // A leader with uncommitted records also stays open, because reopening would make its latest offset
         // unavailable until they are committed.
-        let ListedOffsets { offsets, is_current } = partition.listed_offsets();
+        let ListedOffsets { offsets, is_current } = partition.published().listed_offsets();
         if is_current && offsets.high_watermark < offsets.log_end {
             return false;
         }
         // Before an idle log is closed, retention and the flush run without the `opening` lock, so that opening other
         // partitions does not wait for this I/O. Usually nothing is left to write when the log is then closed under the
         // lock.
-        self.apply_retention_to(partition);
+        self.retention.apply_to(partition);
         if !partition.prepare_close() {
             return false;
         }
         let _opening = self.opening.lock();
         // The idle log stays open in two cases. After a data directory failure, reopening it could expose records that
         // were never flushed. During shutdown, `Partitions::close` must close it to learn whether closing succeeded.
-        if self.is_stopping() || self.dir.has_failed() {
+        if self.is_stopping() || self.log_dir.has_failed() {
             return false;
         }
         {
@@ -168,12 +130,12 @@ impl Partitions {
             }
             open.begin_closing(partition.key);
         }
-        self.apply_retention_to(partition);
+        self.retention.apply_to(partition);
         let is_closed = partition.close();
         if is_closed {
             self.update_checkpoint(partition);
             let expires_ms = partition.oldest_expires_ms().unwrap_or(i64::MIN);
-            self.retention_due_ms.lock().insert(partition.key, expires_ms);
+            self.retention.skip_until(partition.key, expires_ms);
         }
         self.open.write().end_closing(is_closed);
         is_closed
@@ -185,55 +147,27 @@ impl Partitions {
         // The lock is held throughout, so that no other thread closes or deletes a log before this function knows
         // whether it closed cleanly.
         let _opening = self.opening.lock();
-        if let Err(e) = self.remove_queued() {
+        if let Err(e) = self.log_dir.remove_queued(&self.controller) {
             warn!("cannot remove the directories of deleted or reassigned partitions before shutdown: {e}");
         }
         // Closing a log can take several fsyncs, so the logs are flushed concurrently. The loop below retries those
         // that lacked file descriptors.
         let open = self.all_open();
-        map_concurrently(&**self.dir.disk(), open.iter(), Partition::prepare_close);
+        map_concurrently(&**self.log_dir.data_dir().disk(), open.iter(), Partition::prepare_close);
         let mut clean = true;
         for partition in open {
             clean &= partition.close();
             self.update_checkpoint(&partition);
         }
-        clean &= !self.dir.has_failed();
-        if clean && let Err(e) = self.dir.journal().close() {
-            error!("cannot delete the journal, so the next start replays it: {e}");
-            return false;
-        }
-        clean
+        clean && self.log_dir.close()
     }
 
     /// Updates the in-memory copy of a partition's entries in the checkpoint files, and caches its log size for use
     /// after the log is closed.
     pub(super) fn update_checkpoint(&self, partition: &Partition) {
-        if partition.has_files() {
+        if partition.with_log(|log| log.has_files()) {
             partition.checkpoint();
-            self.closed_bytes.lock().insert(partition.key, partition.size_bytes());
+            self.log_dir.set_closed_bytes(partition.key, Some(partition.with_log(|log| log.size_bytes())));
         }
-    }
-
-    /// Updates the metadata log's recovery point and writes the checkpoint files, so that the next start can detect
-    /// missing metadata. Returns whether the write succeeded. Blocks the calling thread.
-    pub(crate) fn checkpoint_metadata(&self) -> bool {
-        self.update_metadata_checkpoint();
-        self.checkpoints
-            .write()
-            .inspect_err(|e| {
-                error!("cannot write the checkpoint files, so the metadata log's recovery point is not saved: {e}")
-            })
-            .is_ok()
-    }
-
-    /// Updates the metadata log's recovery point and log start offset in the in-memory copy of the checkpoint files. At
-    /// the next start, a metadata log that ends before this recovery point is treated as incomplete.
-    fn update_metadata_checkpoint(&self) {
-        self.checkpoints.set_offsets(
-            META,
-            PartitionId(0),
-            self.controller.end_offset(),
-            self.controller.reader().log_start_offset(),
-        );
     }
 }

@@ -1,11 +1,11 @@
 //! The marker writer: writes the markers of ended transactions to the partitions that this broker leads, and reports
-//! them to the controller once they are replicated (decision 0052).
+//! them to the controller once they are replicated (`docs/decisions/transactions.md`).
 //!
 //! One task watches the metadata image and another sends the reports. A partition has a task of its own while it has
 //! markers to write, so a stalled or failed partition delays no other.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_coordinator::transaction::due_markers;
@@ -17,27 +17,27 @@ use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId, PartitionKey};
 use chronik_storage::producers::ProducerAccount;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
 use super::partition::WrittenMarkers;
-use super::{Partition, Partitions, ProduceError};
+use super::{Partition, Partitions, ProduceError, ProducerBudget};
 use crate::context::stop::Stop;
 
 /// The backoff after a failed write or report. It doubles with each consecutive failure, up to `MAX_RETRY_BACKOFF`.
 const INITIAL_RETRY_BACKOFF: Duration = Duration::from_millis(2);
 const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The maximum time that a client's request waits for markers to be replicated or reported.
-const MARKER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const MARKER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval at which all ended transactions are queued again, for the markers that a budget has delayed.
 const RESCAN_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_MARKERS_PER_REPORT: usize = 1_000;
 
-/// The unfinished work of the marker writer. The limits on ended transactions bound its size.
-#[derive(Default)]
-pub(super) struct MarkerWriter {
-    /// The shutdown signal, which is set when the writer starts.
-    stop: OnceLock<Stop>,
+/// The writer of transaction markers. The limits on ended transactions bound the size of its queues.
+pub(crate) struct MarkerWriter {
+    partitions: Arc<Partitions>,
+    budget: Arc<ProducerBudget>,
+    stop: Stop,
     /// The partitions that have a task, each with the producer IDs that the task has yet to handle.
     queued: Mutex<BTreeMap<PartitionKey, BTreeSet<i64>>>,
     /// The replicated markers to report, by producer ID, sequence number and partition.
@@ -46,39 +46,21 @@ pub(super) struct MarkerWriter {
 }
 
 impl MarkerWriter {
-    /// Queues reports. Of two reports for one marker, the one with the later leader epoch is kept.
-    fn queue_reports(&self, markers: Vec<ReplicatedMarker>) {
-        let mut replicated = self.replicated.lock();
-        for marker in markers {
-            let key = PartitionKey { topic_id: marker.topic_id, index: marker.partition };
-            let queued = replicated.entry((marker.producer_id, marker.sequence, key)).or_insert(marker);
-            queued.leader_epoch = queued.leader_epoch.max(marker.leader_epoch);
-        }
-        self.has_replicated.notify_one();
+    pub(crate) fn new(partitions: Arc<Partitions>, budget: Arc<ProducerBudget>, stop: Stop) -> Arc<Self> {
+        Arc::new(MarkerWriter {
+            partitions,
+            budget,
+            stop,
+            queued: Mutex::default(),
+            replicated: Mutex::default(),
+            has_replicated: Notify::new(),
+        })
     }
 
-    fn take_reports(&self) -> Vec<ReplicatedMarker> {
-        let mut replicated = self.replicated.lock();
-        std::iter::from_fn(|| replicated.pop_first()).take(MAX_MARKERS_PER_REPORT).map(|(_, marker)| marker).collect()
-    }
-
-    /// Takes a partition's queued producer IDs. If there are none, returns `None`, and the partition's task must exit.
-    fn take_queued(&self, key: PartitionKey) -> Option<BTreeSet<i64>> {
-        let mut queued = self.queued.lock();
-        let producer_ids = queued.get_mut(&key).map(std::mem::take).filter(|producer_ids| !producer_ids.is_empty());
-        if producer_ids.is_none() {
-            queued.remove(&key);
-        }
-        producer_ids
-    }
-}
-
-impl Partitions {
     /// Starts the tasks of the marker writer, which run until the broker stops.
-    pub(crate) fn start_marker_writer(self: &Arc<Self>, stop: &Stop) {
-        let stop = self.markers.stop.get_or_init(|| stop.clone());
-        stop.spawn(&*self.env.tasks, Box::pin(self.clone().watch_ended_transactions()));
-        stop.spawn(&*self.env.tasks, Box::pin(self.clone().report_markers()));
+    pub(crate) fn start(self: &Arc<Self>) {
+        self.stop.spawn(&*self.partitions.env.tasks, Box::pin(self.clone().watch_ended_transactions()));
+        self.stop.spawn(&*self.partitions.env.tasks, Box::pin(self.clone().report_markers()));
     }
 
     /// Resolves the open transactions that the image does not explain, if the partition has not been checked since it
@@ -98,44 +80,26 @@ impl Partitions {
         producer_id: i64,
         producer_epoch: i16,
     ) -> Result<(), ErrorCode> {
-        let partition = self.open(topic, index, Self::get_leader).await?;
-        let state_of_producer = || {
+        let partition = self.partitions.open(topic, index, Partitions::get_leader).await?;
+        let state_of_producer = |partition: &Partition| {
             partition.with_producers(|all| {
                 all.get(producer_id)
                     .map_or((-1, Offset::UNKNOWN), |state| (state.epoch, state.current_txn_first_offset))
             })
         };
-        let (epoch, first_offset) = state_of_producer();
+        let (epoch, first_offset) = state_of_producer(partition.unlocked().await);
         if epoch >= 0 && producer_epoch != epoch {
             return Err(ErrorCode::InvalidProducerEpoch);
         }
         let producer_ids = BTreeSet::from([producer_id]);
         let written = timeout(MARKER_TIMEOUT, self.replicate_markers(partition.key, &producer_ids)).await;
         written.unwrap_or(Err(ErrorCode::RequestTimedOut))?;
-        let is_open = first_offset >= 0 && state_of_producer().1 == first_offset;
+        let is_open = first_offset >= 0 && state_of_producer(partition.unlocked().await).1 == first_offset;
         if is_open { Err(ErrorCode::ConcurrentTransactions) } else { Ok(()) }
     }
 
-    /// Waits until a leader has no unreported marker below the committed `offset`, so that the records before it may be
-    /// deleted. Returns `false` after a timeout.
-    pub(crate) async fn wait_for_reported_markers(&self, partition: &Partition, offset: Offset) -> bool {
-        let deadline = Instant::now() + MARKER_TIMEOUT;
-        let mut images = self.controller.subscribe();
-        while self.limit_deletion(partition) < offset {
-            if Instant::now() >= deadline || !matches!(timeout_at(deadline, images.changed()).await, Ok(Ok(()))) {
-                return false;
-            }
-        }
-        true
-    }
-
-    /// Calls [`Partition::limit_deletion`] with this broker's image.
-    pub(super) fn limit_deletion(&self, partition: &Partition) -> Offset {
-        partition.limit_deletion(&|| self.controller.image())
-    }
-
     async fn watch_ended_transactions(self: Arc<Self>) {
-        let mut images = self.controller.subscribe();
+        let mut images = self.partitions.controller.subscribe();
         let mut seen = Offset::UNKNOWN;
         let mut rescan_at = Instant::now();
         loop {
@@ -161,30 +125,31 @@ impl Partitions {
     }
 
     fn leads(&self, image: &Image, key: PartitionKey) -> bool {
-        image.partition(key.topic_id, key.index).is_some_and(|metadata| metadata.leader == self.settings.node_id())
+        let node_id = self.partitions.settings.node_id();
+        image.partition(key.topic_id, key.index).is_some_and(|metadata| metadata.leader == node_id)
     }
 
     /// Passes a producer ID to a partition's task, and starts that task if necessary.
     fn queue_markers(self: &Arc<Self>, key: PartitionKey, producer_id: Option<i64>) {
-        let Some(stop) = self.markers.stop.get() else { return };
-        let mut queued = self.markers.queued.lock();
+        let mut queued = self.queued.lock();
         if let Some(producer_ids) = queued.get_mut(&key) {
             producer_ids.extend(producer_id);
             return;
         }
         queued.insert(key, BTreeSet::new());
         drop(queued);
-        stop.spawn(&*self.env.tasks, Box::pin(self.clone().run_partition(key, producer_id.into_iter().collect())));
+        let task = self.clone().run_partition(key, producer_id.into_iter().collect());
+        self.stop.spawn(&*self.partitions.env.tasks, Box::pin(task));
     }
 
     /// Writes one partition's markers until none are queued. It retries for as long as this broker is the leader.
     async fn run_partition(self: Arc<Self>, key: PartitionKey, mut producer_ids: BTreeSet<i64>) {
         let mut backoff = INITIAL_RETRY_BACKOFF;
         loop {
-            producer_ids.extend(self.markers.queued.lock().get_mut(&key).map(std::mem::take).unwrap_or_default());
+            producer_ids.extend(self.queued.lock().get_mut(&key).map(std::mem::take).unwrap_or_default());
             match self.replicate_markers(key, &producer_ids).await {
-                Ok(markers) => self.markers.queue_reports(markers),
-                Err(error) if self.leads(&self.controller.image(), key) => {
+                Ok(markers) => self.queue_reports(markers),
+                Err(error) if self.leads(&self.partitions.controller.image(), key) => {
                     debug!(?key, ?backoff, error = error.name(), "cannot write transaction markers; retrying");
                     sleep(backoff).await;
                     backoff = MAX_RETRY_BACKOFF.min(2 * backoff);
@@ -192,7 +157,7 @@ impl Partitions {
                 }
                 Err(_) => {}
             }
-            let Some(next) = self.markers.take_queued(key) else { return };
+            let Some(next) = self.take_queued(key) else { return };
             (producer_ids, backoff) = (next, INITIAL_RETRY_BACKOFF);
         }
     }
@@ -205,25 +170,27 @@ impl Partitions {
     ) -> Result<Vec<ReplicatedMarker>, ErrorCode> {
         let mut confirmed_epoch: Option<LeaderEpoch> = None;
         loop {
-            self.wait_for_descriptors(Instant::now() + MARKER_TIMEOUT).await.map_err(|e| e.code())?;
-            let partitions = self.clone();
+            self.partitions.wait_for_descriptors(Instant::now() + MARKER_TIMEOUT).await.map_err(|e| e.code())?;
+            let writer = self.clone();
             let mut producer_ids = producer_ids.clone();
             let write = move || -> Result<_, ErrorCode> {
+                let partitions = &writer.partitions;
                 let image = partitions.controller.image();
                 let now_ms = partitions.env.clock.latest_wall_ms();
                 let topic = image.topic_by_id(key.topic_id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
                 let partition = partitions.get_leader(topic, key.index)?;
-                let accounts = partitions.admit_markers(&partition, &image, &mut producer_ids);
+                let accounts = writer.admit_markers(&partition, &image, &mut producer_ids);
                 let latest_image = || partitions.controller.image();
                 let written = partition.write_markers(&latest_image, &producer_ids, confirmed_epoch, now_ms);
                 for (producer_id, account) in accounts {
-                    partition.charge_producer(producer_id, account);
+                    partition.with_log(|log| log.charge_producer(producer_id, account));
                 }
                 Ok((partition, written))
             };
             // The reference to the partition prevents its eviction until the markers are replicated.
-            let (partition, written) =
-                blocking_on(&*self.env.tasks, Pool::LogIo, write).await.ok_or(ErrorCode::KafkaStorageError)??;
+            let (partition, written) = blocking_on(&*self.partitions.env.tasks, Pool::LogIo, write)
+                .await
+                .ok_or(ErrorCode::KafkaStorageError)??;
             match written {
                 Ok(WrittenMarkers { markers, ack }) => {
                     if let Some(ack) = ack {
@@ -233,7 +200,7 @@ impl Partitions {
                 }
                 Err(e @ ProduceError::UnexplainedTransaction) if confirmed_epoch.is_none() => {
                     confirmed_epoch = Some(partition.offsets().leader_epoch);
-                    if !self.transactions.confirm_image().await {
+                    if !self.partitions.transactions.confirm_image().await {
                         return Err(e.code());
                     }
                 }
@@ -257,7 +224,7 @@ impl Partitions {
             let is_new = partition.with_producers(|producers| producers.get(producer_id).is_none())
                 && due_markers(image, partition.key, producer_id, -1).next().is_some();
             let Some(state) = image.transactional_id_of(producer_id).filter(|_| is_new) else { return true };
-            let Ok(account) = self.admit_producer(&state.owner().into(), partition.topic.as_str()) else {
+            let Ok(account) = self.budget.admit(&state.owner().into(), partition.topic.as_str()) else {
                 return false;
             };
             accounts.push((producer_id, account));
@@ -266,24 +233,51 @@ impl Partitions {
         accounts
     }
 
+    /// Queues reports. Of two reports for one marker, the one with the later leader epoch is kept.
+    fn queue_reports(&self, markers: Vec<ReplicatedMarker>) {
+        let mut replicated = self.replicated.lock();
+        for marker in markers {
+            let key = PartitionKey { topic_id: marker.topic_id, index: marker.partition };
+            let queued = replicated.entry((marker.producer_id, marker.sequence, key)).or_insert(marker);
+            queued.leader_epoch = queued.leader_epoch.max(marker.leader_epoch);
+        }
+        self.has_replicated.notify_one();
+    }
+
+    fn take_reports(&self) -> Vec<ReplicatedMarker> {
+        let mut replicated = self.replicated.lock();
+        std::iter::from_fn(|| replicated.pop_first()).take(MAX_MARKERS_PER_REPORT).map(|(_, marker)| marker).collect()
+    }
+
+    /// Takes a partition's queued producer IDs. If there are none, returns `None`, and the partition's task must exit.
+    fn take_queued(&self, key: PartitionKey) -> Option<BTreeSet<i64>> {
+        let mut queued = self.queued.lock();
+        let producer_ids = queued.get_mut(&key).map(std::mem::take).filter(|producer_ids| !producer_ids.is_empty());
+        if producer_ids.is_none() {
+            queued.remove(&key);
+        }
+        producer_ids
+    }
+
     /// Sends the queued reports, and repeats each until the controller has handled it.
     async fn report_markers(self: Arc<Self>) {
         let mut backoff = INITIAL_RETRY_BACKOFF;
         loop {
-            let markers = self.markers.take_reports();
+            let markers = self.take_reports();
             if markers.is_empty() {
-                self.markers.has_replicated.notified().await;
+                self.has_replicated.notified().await;
                 continue;
             }
             // The report shares no request with other operations, which the controller rejects if its disk is full.
             let operations = vec![TransactionOperation::ReportMarkers(markers.clone())];
-            let result = timeout(MARKER_TIMEOUT, self.controller.transactions(Transactions::new(operations))).await;
+            let result =
+                timeout(MARKER_TIMEOUT, self.partitions.controller.transactions(Transactions::new(operations))).await;
             if matches!(&result, Ok(Ok(results)) if results.iter().all(Result::is_ok)) {
                 backoff = INITIAL_RETRY_BACKOFF;
                 continue;
             }
             debug!(?result, ?backoff, "cannot report replicated transaction markers to the controller; retrying");
-            self.markers.queue_reports(markers);
+            self.queue_reports(markers);
             sleep(backoff).await;
             backoff = MAX_RETRY_BACKOFF.min(2 * backoff);
         }

@@ -1,28 +1,122 @@
-//! Opens a partition's log with its topic's configuration.
+//! Opens a replica with its topic's configuration and its role in the latest metadata.
 
-use std::io;
 use std::sync::Arc;
 
 use chronik_config::{FlushMode, TopicConfig};
-use chronik_env::fs::is_resource_exhausted;
 use chronik_metadata::Image;
 use chronik_metadata::image::MIN_INSYNC_REPLICAS;
+use chronik_metadata::request::{RaiseLeaderEpochs, Request};
+use chronik_protocol::error::ErrorCode;
 use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::min_isr::MinIsr;
-use chronik_protocol::types::{BrokerId, PartitionId, PartitionKey, TopicName};
-use chronik_storage::{LastShutdown, Log, LogOptions, OpenError, RecoveryReport, ReplicaOptions};
-use tracing::{error, warn};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionKey, TopicName};
+use chronik_storage::partition_metadata::encode_id;
+use chronik_storage::{LogOptions, OpenError, ReplicaOptions};
 
 use super::Partitions;
 use super::partition::{Partition, PartitionParams};
-use crate::metrics::LogMetrics;
+use crate::context::log_limit::log_limited;
+use crate::log_dir::LogSpec;
 
 impl Partitions {
+    /// Opens the log of a local replica. Fails with `NotLeaderOrFollower` if this broker has no replica or its role in
+    /// the metadata does not match `as_leader`.
+    pub(super) fn open_replica(&self, key: PartitionKey, as_leader: bool) -> Result<Arc<Partition>, ErrorCode> {
+        // Startup recovery needs exclusive access to the logs.
+        let is_recovered = self.log_dir.data_dir().unclean().is_recovery_finished();
+        // The shutdown flag is checked twice. The check before taking the lock avoids blocking, because shutdown holds
+        // the lock until all logs are closed. The check under the lock ensures that no log is opened after that.
+        if !is_recovered || self.is_stopping() {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        loop {
+            if let Some(partition) = self.try_open_replica(key, as_leader)? {
+                return Ok(partition);
+            }
+        }
+    }
+
+    /// Opens the log of a local replica. Returns `None` if its metadata or configuration changed in the meantime, or
+    /// if its directory had to be removed first.
+    fn try_open_replica(&self, key: PartitionKey, as_leader: bool) -> Result<Option<Arc<Partition>>, ErrorCode> {
+        let opening = self.opening.lock();
+        if let Some(partition) = self.open.read().get(&key) {
+            return Ok(Some(partition.clone()));
+        }
+        if self.is_stopping() {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        // The caller's metadata image may be stale, and a deleted topic must not be reopened.
+        let image = self.controller.image();
+        let settings = self.settings.current();
+        let topic = image.topic_by_id(key.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
+        let metadata = topic.partition(key.index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let node_id = self.settings.node_id();
+        if (metadata.leader == node_id) != as_leader || !metadata.has_replica_on(node_id) {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        let name = TopicName::new(topic.name()).map_err(|_| ErrorCode::InvalidTopicException)?;
+        let report = |e: OpenError| {
+            if let OpenError::Io { error, .. } = &e {
+                self.log_dir.files().close_files_after(error);
+            }
+            log_limited!(self.env.log_limiter, error, key, topic = %name, partition = %key.index,
+                "cannot open the partition's log, so the replica is unavailable: {e}");
+            ErrorCode::KafkaStorageError
+        };
+        let Some(partition) = self.open_log(&image, key, &name, metadata).map_err(report)? else {
+            drop(opening);
+            return self.log_dir.finish_removal(&self.controller, &name, key.index).map(|()| None).map_err(report);
+        };
+        let partition = Arc::new(partition);
+        let log_epoch = partition.with_log(|log| log.latest_epoch());
+        if as_leader && log_epoch > metadata.leader_epoch {
+            // The log has a newer leader epoch than the metadata. The client retries and succeeds once the controller
+            // has bumped the epoch above both.
+            self.request_epoch_bump(key, log_epoch);
+            partition.close();
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        self.retention.stop_skipping(key..=key);
+        // The reconciler finds the partition for every image that is published after this check.
+        let mut open = self.open.write();
+        let latest = self.controller.image();
+        let configs = [&image, &latest].map(|image| (image.topic_configs(name.as_str()), image.broker_configs(None)));
+        if latest.partition(key.topic_id, key.index) == Some(metadata)
+            && configs[0] == configs[1]
+            && Arc::ptr_eq(&settings, &self.settings.current())
+        {
+            open.insert(partition.clone());
+            return Ok(Some(partition));
+        }
+        drop(open);
+        partition.close();
+        Ok(None)
+    }
+
+    pub(super) fn epoch_bump_request(&self, keys: &[PartitionKey], above_epoch: LeaderEpoch) -> RaiseLeaderEpochs {
+        let partitions = keys.iter().map(|key| (key.topic_id, key.index)).collect();
+        let broker_id = self.settings.node_id();
+        let broker_epoch = self.controller.image().broker(broker_id).map_or(-1, |broker| broker.epoch);
+        RaiseLeaderEpochs { broker_id, broker_epoch, partitions, above_epoch, lossy_partitions: Vec::new() }
+    }
+
+    /// Requests that the controller bump a partition's leader epoch above `above_epoch`, the latest epoch in its log.
+    fn request_epoch_bump(&self, key: PartitionKey, above_epoch: LeaderEpoch) {
+        let request = self.epoch_bump_request(&[key], above_epoch);
+        log_limited!(self.env.log_limiter, warn, key,
+            topic_id = %encode_id(key.topic_id), partition = %key.index, log_epoch = %above_epoch,
+            "the log has a newer leader epoch than the metadata; requesting an epoch bump from the controller before \
+             serving the partition");
+        // The request is already queued and takes effect even though its result is not awaited.
+        drop(self.controller.queue(Request::RaiseLeaderEpochs(request)));
+    }
+
     /// Opens a partition's log, and runs log recovery if it was not closed cleanly. The caller must hold the `opening`
     /// lock or otherwise have exclusive access to the partition.
     ///
     /// Returns `None` if the directory is queued for removal. The caller must then release the lock, call
-    /// [`Partitions::finish_removal`] and try again.
+    /// `LogDir::finish_removal` and try again.
     pub(super) fn open_log(
         &self,
         image: &Image,
@@ -30,97 +124,26 @@ impl Partitions {
         topic: &TopicName,
         metadata: &chronik_metadata::Partition,
     ) -> Result<Option<Partition>, OpenError> {
-        let path = self.directories.path_of(topic.as_str(), key.index);
-        let io = |error| OpenError::Io { path: path.clone(), error };
         // A partition of a deleted topic with the same name may still be open because the deletion has not been applied
         // locally yet. It is removed first, even if it has no files, because it could still create them.
         let earlier_topic_id = self.open.read().topic_id_of(topic, key.index).filter(|open| *open != key.topic_id);
         if let Some(topic_id) = earlier_topic_id {
-            self.queue_removal(topic, PartitionKey { topic_id, index: key.index });
-        }
-        if self.removals.contains(topic, key.index) {
-            return Ok(None);
-        }
-        if self.dir.has_failed() && self.dir.unclean().start_mode(key) == LastShutdown::Unclean {
-            // This log needs crash recovery, but the data directory is marked as failed, for example after a write or
-            // fsync error. An fsync can then no longer be trusted to make the recovered log durable.
-            return Err(io(io::Error::other("the data directory has failed")));
+            self.close_for_removal(topic, PartitionKey { topic_id, index: key.index }, None);
         }
         let config = Arc::new(self.topic_config(image, topic.as_str()));
         let node_id = self.settings.node_id();
-        let now_ms = self.env.clock.latest_wall_ms();
-        let replica = replica_options(node_id, metadata, &config);
-        if replica.is_some() && !self.dir.check_in_place() {
-            // The replica would appear to have lost its files, and would recreate them in the wrong place.
-            return Err(io(io::Error::other("the data directory has failed")));
-        }
-        let journal_error = |e: io::Error| {
-            if !is_resource_exhausted(&e) {
-                self.dir.fail(&format!("cannot commit the journal: {e}"));
-            }
-            io(e)
-        };
-        // Opening can put another log into the directory, to which the entries of a removed one must not apply.
-        self.dir.journal().revoke(&path.file_name().unwrap_or_default().to_string_lossy()).map_err(journal_error)?;
-        let open = || {
-            let mut options = LogOptions { replica, ..self.log_options(&config) };
-            let start = self.dir.unclean().start_mode(key);
-            self.restore_stray(key, topic, &path, options.clone())?;
+        let spec = LogSpec {
+            key,
+            topic,
+            options: LogOptions { replica: replica_options(node_id, metadata, &config), ..self.log_options(&config) },
+            log_start_offset: metadata.log_start_offset,
             // If the operator started the node despite lost metadata log records, the partition's log may legitimately
             // contain leader epochs newer than the one in the metadata.
-            if self.settings.config().accepted_metadata_end.is_none() {
-                options.max_leader_epoch = metadata.leader_epoch;
-            }
-            let mut checkpointed = self.checkpoints.get(topic.as_str(), key.index);
-            checkpointed.log_start_offset = checkpointed.log_start_offset.max(metadata.log_start_offset);
-            let dir_topic_id = || self.directories.read_topic_id(topic.as_str(), key.index).ok().flatten();
-            let topic_id = if is_injected(Fault::DeletedTopicLogReused) {
-                dir_topic_id().unwrap_or(key.topic_id)
-            } else {
-                key.topic_id
-            };
-            // Recovery receives the latest possible time, but must expire producers by the earliest.
-            let uncertainty_ms = now_ms.saturating_sub(self.env.clock.wall_ms()).max(0);
-            options.producer_id_expiration_ms = options.producer_id_expiration_ms.saturating_add(uncertainty_ms);
-            Log::open_in(&self.files, path.clone(), topic_id, options, checkpointed, start, now_ms)
+            max_leader_epoch: self.settings.config().accepted_metadata_end.is_none().then_some(metadata.leader_epoch),
         };
-        let (mut log, recovery) = match open() {
-            Ok(opened) => opened,
-            Err(e) => {
-                let occupant_id = match e {
-                    OpenError::TopicIdMismatch { found, .. } if image.topic_by_id(found).is_none() => found,
-                    // The directory's topic is unknown, so the directory is set aside under a new topic ID.
-                    OpenError::Invalid { .. } if replica.is_some() => self.env.random.uuid(),
-                    e => return Err(e),
-                };
-                self.vacate_directory(image, topic, key.index, occupant_id, replica.is_some()).map_err(io)?;
-                if self.removals.contains(topic, key.index) {
-                    return Ok(None);
-                }
-                open()?
-            }
-        };
-        let producer_id_expiration_ms = self.settings.config().producer_id_expiration_ms;
-        log.set_options(LogOptions { producer_id_expiration_ms, ..log.options().clone() });
-        report_recovery(self.metrics(), topic, key.index, &recovery);
-        self.enable_journal(image);
-        log.attach_journal(self.dir.journal().clone(), key).map_err(journal_error)?;
-        if log.latest_epoch() > log.options().max_leader_epoch {
-            warn!(topic = %topic, partition = %key.index, epoch = %log.latest_epoch(),
-                "the log ends in a leader epoch that is newer than the metadata's. This replica accepts no records \
-                 until the cluster metadata reaches that epoch. To fix this, first make sure that other replicas are \
-                 in sync. Then stop this broker, remove the partition's directory, and restart the broker to \
-                 replicate the partition again. See \"Rebuild a replica by hand\" in the recovery guide");
-        }
-        if recovery.lost_start {
-            error!(topic = %topic, partition = %key.index, offset = %log.log_start_offset(),
-                "segment files are missing: the partition has lost the records before the offset in the `offset` \
-                 field, and has no other replica to restore them from");
-        }
-        let high_watermark = self.checkpoints.high_watermark(topic.as_str(), key.index);
-        if high_watermark > log.log_end_offset() && replica.is_some() && config.flush_mode == FlushMode::Sync {
-            log.mark_suspect().map_err(io)?;
-        }
+        let opened = self.log_dir.open_log(image, &spec, |occupant| self.close_for_removal(topic, occupant, None))?;
+        let Some((log, high_watermark)) = opened else { return Ok(None) };
+
         let params = PartitionParams {
             key,
             topic: topic.clone(),
@@ -131,8 +154,7 @@ impl Partitions {
             high_watermark,
         };
         let now_ms = self.env.clock.monotonic_ms() as i64;
-        let checkpoints = self.checkpoints.clone();
-        let partition = Partition::new(params, node_id, now_ms, checkpoints, self.group_commit.clone());
+        let partition = Partition::new(params, node_id, now_ms, self.log_dir.clone());
         partition.set_removal_bound(image.removal_bound(key));
         Ok(Some(partition))
     }
@@ -183,49 +205,4 @@ fn replica_options(
     let is_replicated = metadata.replicas().iter().any(has_copy) && !is_injected(Fault::LocalLogStartTrusted);
     let is_compacted = config.cleanup_policy.compact;
     is_replicated.then_some(ReplicaOptions { log_start_offset: metadata.log_start_offset, is_compacted })
-}
-
-/// Logs the truncation and corruption found while a log was opened, and counts the lost records.
-pub(super) fn report_recovery(
-    metrics: &LogMetrics,
-    topic: &TopicName,
-    partition: PartitionId,
-    recovery: &RecoveryReport,
-) {
-    let bytes = recovery.truncated_bytes;
-    let offset = recovery.truncated_at.map(|offset| offset.0);
-    if !recovery.saved_files.is_empty() {
-        warn!(%topic, %partition, bytes, offset, saved_to = ?recovery.saved_files,
-            "recovery truncated a torn tail in which valid batches followed an invalid one; this is probably disk \
-             corruption, so check the disk");
-    } else if bytes > 0 {
-        warn!(%topic, %partition, bytes, offset,
-            "recovery truncated a torn tail (an incomplete or invalid write at the end of the log)");
-    }
-    for lost in &recovery.lost_offsets {
-        metrics.lost_records.inc_by(lost.end.0.abs_diff(lost.start.0));
-        error!(%topic, %partition, from_offset = %lost.start, to_offset = %lost.end,
-            "acknowledged records are lost, because they were corrupt after a crash and the partition has no other \
-             replica; their offsets are not reused. Check the disk");
-    }
-    if let Some(hidden) = &recovery.hidden_offsets {
-        // The true number is unknown, but the alert for lost records must fire.
-        metrics.lost_records.inc();
-        error!(%topic, %partition, from_offset = %hidden.start, to_offset = %hidden.end,
-            "skipping offsets, because the lost part of the journal may have had records with them and the partition \
-             has no other replica");
-    }
-    for range in &recovery.corrupt_ranges {
-        let cause = match (range.is_missing(), range.from_position) {
-            (true, 0) => "the segment file is missing or empty".to_owned(),
-            (true, len) => {
-                format!("the segment file was truncated to {len} bytes, or the next segment file is missing")
-            }
-            (false, from) => format!("bytes {from} to {} of the segment file are corrupt", range.to_position - 1),
-        };
-        error!(%topic, %partition, file = range.file_name(), from_offset = %range.from_offset,
-            to_offset = %range.to_offset,
-            "found unreadable records, because {cause}; they are not served unless they are repaired from another \
-             replica, and the rest of the log remains readable");
-    }
 }

@@ -1,4 +1,5 @@
-//! Bounds the memory of the producer state in the open logs, on leaders and followers alike (decision 0037).
+//! Bounds the memory of the producer state in the open logs, on leaders and followers alike
+//! (`docs/decisions/limits.md`).
 //!
 //! Idle producers are evicted long before the budget is used up. A new producer has to wait only if the budget is full
 //! of producers that may still retry a batch.
@@ -23,6 +24,7 @@ const MAX_SCAN_PAUSE_MS: i64 = 60_000;
 
 /// The use of producer state on this broker.
 pub(crate) struct ProducerBudget {
+    partitions: Arc<Partitions>,
     /// Reports the rejections. It has no charges.
     pub(crate) budget: Arc<Budget>,
     pub(crate) evictions: Counter,
@@ -56,33 +58,29 @@ impl ScanPause {
     }
 }
 
-impl Default for ProducerBudget {
-    fn default() -> Self {
-        let budget = Budget::new("producer.state.max.bytes.per.principal");
-        ProducerBudget { budget, evictions: Counter::default(), counts: Mutex::default() }
-    }
-}
-
 impl ProducerBudget {
+    pub(crate) fn new(partitions: Arc<Partitions>) -> Arc<Self> {
+        let budget = Budget::new("producer.state.max.bytes.per.principal");
+        Arc::new(ProducerBudget { partitions, budget, evictions: Counter::default(), counts: Mutex::default() })
+    }
+
     /// Returns the bytes that are in use.
     pub(crate) fn usage(&self) -> BudgetUsage {
         let counts = self.counts.lock();
         let largest = counts.by_owner.values().map(ProducerAccount::states).max().unwrap_or(0);
         BudgetUsage { largest: largest * STATE_BYTES, total: counts.total * STATE_BYTES }
     }
-}
 
-impl Partitions {
     /// Checks that `owner` may add a producer ID to a partition of `topic`, and returns the account to charge it to.
-    pub(crate) fn admit_producer(&self, owner: &Owner, topic: &str) -> Result<ProducerAccount, OverBudget> {
-        let budget_bytes = self.settings.config().producer_budget_bytes;
-        let mut counts = self.producer_budget.counts.lock();
+    pub(crate) fn admit(&self, owner: &Owner, topic: &str) -> Result<ProducerAccount, OverBudget> {
+        let budget_bytes = self.partitions.settings.config().producer_budget_bytes;
+        let mut counts = self.counts.lock();
         let own = counts.by_owner.get(owner).map_or(0, ProducerAccount::states);
         let needed_bytes = (own + 1) * STATE_BYTES;
         let limit_bytes = owner_limit(budget_bytes, counts.total.saturating_sub(own) * STATE_BYTES);
         if needed_bytes > limit_bytes {
             drop(counts);
-            return Err(self.producer_budget.budget.reject(owner, topic, needed_bytes, limit_bytes));
+            return Err(self.budget.reject(owner, topic, needed_bytes, limit_bytes));
         }
         counts.total += 1;
         Ok(counts.by_owner.entry(owner.clone()).or_default().clone())
@@ -91,19 +89,19 @@ impl Partitions {
     /// Counts the producer state, and evicts the longest idle producers while it takes more than half of the budget.
     /// Blocks the calling thread.
     pub(crate) fn evict_idle_producers(&self) {
-        let config = self.settings.config();
-        let now_ms = self.env.clock.wall_ms();
+        let config = self.partitions.settings.config();
+        let now_ms = self.partitions.env.clock.wall_ms();
         let min_idle_ms = config.producer_id_min_idle_ms.min(config.producer_id_expiration_ms);
         let max_cutoff_ms = now_ms.saturating_sub(min_idle_ms);
         // The first pass only finds the oldest producer. Each later one shortens the longest idle time by a quarter.
         let mut cutoff_ms = i64::MIN;
         let mut states = self.count_producers();
-        let mut has_candidates = !self.producer_budget.counts.lock().pause.applies(max_cutoff_ms, states);
+        let mut has_candidates = !self.counts.lock().pause.applies(max_cutoff_ms, states);
         while states * STATE_BYTES > config.producer_budget_bytes / 2 && has_candidates {
             let oldest_ms = self.evict_producers_until(cutoff_ms);
             states = self.count_producers();
-            self.producer_budget.counts.lock().pause = ScanPause::new(max_cutoff_ms, oldest_ms.min(now_ms), states);
-            has_candidates = oldest_ms <= max_cutoff_ms && !self.is_stopping();
+            self.counts.lock().pause = ScanPause::new(max_cutoff_ms, oldest_ms.min(now_ms), states);
+            has_candidates = oldest_ms <= max_cutoff_ms && !self.partitions.is_stopping();
             cutoff_ms = oldest_ms.saturating_add(now_ms.saturating_sub(oldest_ms) / 4).min(max_cutoff_ms);
         }
     }
@@ -111,9 +109,9 @@ impl Partitions {
     /// Updates and returns the number of producer states in all open logs.
     fn count_producers(&self) -> u64 {
         // Each reference is dropped after its use, because it keeps a concurrent checkpoint from closing an idle log.
-        let partitions = self.all_open().into_iter();
+        let partitions = self.partitions.all_open().into_iter();
         let total: usize = partitions.map(|partition| partition.with_producers(ProducerStates::len)).sum();
-        let mut counts = self.producer_budget.counts.lock();
+        let mut counts = self.counts.lock();
         counts.by_owner.retain(|_, account| account.states() > 0);
         counts.total = total as u64;
         counts.total
@@ -125,15 +123,19 @@ impl Partitions {
         // A leader that has forgotten an unreported marker would write it again. The image is read under the
         // partition's lock, so that it includes the transactions that have ended during this pass.
         let is_needed = |producer_id: i64| {
-            let image = self.controller.image();
+            let image = self.partitions.controller.image();
             let state = image.transactional_id_of(producer_id);
             state.is_some_and(|state| state.open().is_some() || state.ended().next().is_some())
         };
         let mut eviction = Eviction { cutoff_ms, is_needed: &is_needed, evicted: 0, oldest_ms: i64::MAX };
-        for partition in self.all_open() {
-            partition.evict_producers(&mut eviction);
+        for partition in self.partitions.all_open() {
+            // Appends can proceed between the steps.
+            let mut next_id = Some(0);
+            while let Some(first_id) = next_id {
+                next_id = partition.with_log(|log| log.evict_producers(&mut eviction, first_id));
+            }
         }
-        self.producer_budget.evictions.inc_by(eviction.evicted);
+        self.evictions.inc_by(eviction.evicted);
         eviction.oldest_ms
     }
 }

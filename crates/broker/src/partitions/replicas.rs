@@ -6,10 +6,10 @@ use chronik_metadata::Topic;
 use chronik_metadata::request::{AlterPartition, Request, Response};
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{BrokerId, PartitionId, PartitionKey};
-use chronik_replication::{Registration, ReplicaFetch};
+use chronik_replication::{Consequence, Registration, ReplicaFetch};
 
-use super::Partitions;
 use super::partition::Partition;
+use super::{MarkerWriter, Partitions};
 
 impl Partitions {
     /// Returns the partition if it is open, and otherwise opens it as a follower. Returns `None` if this broker is not
@@ -24,7 +24,9 @@ impl Partitions {
         match self.get_leader(topic, index) {
             Err(ErrorCode::NotLeaderOrFollower) => {
                 let follower = self.get_follower(PartitionKey { topic_id: topic.id, index });
-                follower.filter(|partition| !self.is_withheld(partition)).ok_or(ErrorCode::NotLeaderOrFollower)
+                follower
+                    .filter(|replica| !replica.is_leader() || !self.health(replica).requires(Consequence::ServeNobody))
+                    .ok_or(ErrorCode::NotLeaderOrFollower)
             }
             found => found,
         }
@@ -34,8 +36,7 @@ impl Partitions {
     /// because it has lost records or may have missed tombstones.
     pub(crate) fn get_serving_replica(&self, topic: &Topic, index: PartitionId) -> Result<Arc<Partition>, ErrorCode> {
         let replica = self.get_replica(topic, index)?;
-        let can_serve = replica.is_leader()
-            || !(replica.is_ineligible() || self.may_lack_tombstones(&self.controller.image(), &replica));
+        let can_serve = !self.health(&replica).requires(Consequence::ServeNoConsumers);
         if can_serve { Ok(replica) } else { Err(ErrorCode::NotLeaderOrFollower) }
     }
 
@@ -50,23 +51,26 @@ impl Partitions {
             Some(broker) => Registration { broker_epoch: broker.epoch, is_active: !broker.fenced },
             None => Registration { broker_epoch: -1, is_active: false },
         };
-        partition.record_follower_fetch(fetch, registered, self.env.clock.monotonic_ms() as i64)?;
+        let now_ms = self.env.clock.monotonic_ms() as i64;
+        partition.with_role(|role, log| role.record_follower_fetch(log, fetch, registered, now_ms))?;
         self.maybe_alter_isr(partition);
         Ok(())
     }
 
     /// Requests any due ISR changes for the open partitions that this broker leads, which removes lagging followers.
     /// Also starts the check of their open transactions. Call this periodically.
-    pub(crate) fn maybe_alter_isrs(self: &Arc<Self>) {
-        for partition in
-            self.all_open().iter().filter(|partition| partition.is_leader() && !self.is_withheld(partition))
+    pub(crate) fn maybe_alter_isrs(self: &Arc<Self>, markers: &Arc<MarkerWriter>) {
+        for partition in self
+            .all_open()
+            .iter()
+            .filter(|partition| partition.is_leader() && !self.health(partition).requires(Consequence::ServeNobody))
         {
             self.maybe_alter_isr(partition);
-            self.check_open_transactions(partition);
+            markers.check_open_transactions(partition);
             // A leader may have deleted records on its own, for example while it was the only replica. No follower can
             // join the ISR until the metadata has that log start offset.
-            if partition.offsets().log_start > partition.committed_start() {
-                self.propose_log_start(partition);
+            if partition.offsets().log_start > partition.published().committed_start() {
+                self.retention.propose_log_start(partition);
             }
         }
     }
@@ -76,7 +80,9 @@ impl Partitions {
         let max_lag_ms = self.settings.config().replica_lag_time_max_ms;
         let is_fenced = |id: BrokerId| image.broker(id).is_none_or(|broker| broker.fenced);
         let now_ms = self.env.clock.monotonic_ms() as i64;
-        let Some(change) = partition.propose_isr_change(is_fenced, now_ms, max_lag_ms) else { return };
+        let Some(change) = partition.with_role(|role, _| role.propose_isr_change(is_fenced, now_ms, max_lag_ms)) else {
+            return;
+        };
         let broker_id = self.settings.node_id();
         let request = AlterPartition {
             broker_id,
@@ -91,16 +97,16 @@ impl Partitions {
         // which they were proposed.
         let queued = self.controller.queue(Request::AlterPartition(request));
         let partition = partition.clone();
-        // The response is handled on a worker, because it takes the partition lock, which a stalled disk can hold up.
+        // The response is handled on a worker, so that the control thread does not contend for the partition lock.
         self.env.tasks.spawn_on(
             partition.key.index.0 as usize,
             Box::pin(async move {
                 let error_code = match queued.await {
                     Ok(Response::AlterPartition(altered)) => altered.map_or_else(|e| e.code(), |()| ErrorCode::None),
-                    Ok(other) => unreachable!("unexpected response to an AlterPartition request: {other:?}"),
+                    Ok(_) => ErrorCode::RequestTimedOut,
                     Err(e) => e.code(),
                 };
-                partition.handle_alter_isr_response(&change, error_code);
+                partition.unlocked().await.with_role(|role, _| role.handle_alter_isr_response(&change, error_code));
             }),
         );
     }

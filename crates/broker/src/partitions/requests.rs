@@ -7,15 +7,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_env::task::{Pool, blocking_on};
 use chronik_metadata::Topic;
-use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
+use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::types::{Offset, PartitionId, TopicName};
+use chronik_protocol::types::{PartitionId, TopicName};
 use chronik_protocol::validate::ValidatedBatch;
-use chronik_replication::Acks;
-use chronik_storage::LogReader;
+use chronik_replication::{Acks, Consequence};
 use tokio::time::{Instant, sleep};
 
-use super::partition::Appended;
+use super::partition::{AppendOrigin, Appended};
 use super::{Partition, Partitions, ProduceError, ProducerChecks};
 
 /// The function by which [`Partitions::open`] looks up a partition, such as `get_leader` or `get_replica`.
@@ -35,13 +34,13 @@ impl Partitions {
         lookup: Lookup,
     ) -> Result<Arc<Partition>, ErrorCode> {
         match self.get_if_open(topic.id, index) {
-            Some(partition) if partition.is_leader() && !self.is_withheld(&partition) => {
+            Some(partition) if partition.is_leader() && !self.health(&partition).requires(Consequence::ServeNobody) => {
                 partition.mark_used();
                 Ok(partition)
             }
             None if self.is_slow_to_open(topic, index) => {
                 // Waiting for a long batch of removals must not occupy a thread that other partitions need.
-                while TopicName::new(topic.name()).is_ok_and(|name| self.removals.is_in_progress(&name, index)) {
+                while TopicName::new(topic.name()).is_ok_and(|name| self.log_dir.is_removal_in_progress(&name, index)) {
                     sleep(INITIAL_POLL_INTERVAL * 5).await;
                 }
                 let partitions = self.clone();
@@ -57,11 +56,9 @@ impl Partitions {
     /// written has no files to read.
     fn is_slow_to_open(&self, topic: &Topic, index: PartitionId) -> bool {
         let is_occupied = |name: TopicName| {
-            self.removals.contains(&name, index) || self.open.read().topic_id_of(&name, index).is_some()
+            !self.log_dir.is_unused(&name, index) || self.open.read().topic_id_of(&name, index).is_some()
         };
-        self.opening.is_locked()
-            || self.checkpoints.contains(topic.name(), index)
-            || TopicName::new(topic.name()).is_ok_and(is_occupied)
+        TopicName::new(topic.name()).is_ok_and(is_occupied) || self.opening.is_locked()
     }
 
     /// Appends a batch like [`Partition::append`]. Waits until `deadline` if the logs are out of file descriptors.
@@ -74,17 +71,18 @@ impl Partitions {
         deadline: Instant,
         checks: ProducerChecks<'_>,
     ) -> Result<Appended, ProduceError> {
-        if self.files.is_exhausted() {
+        if self.log_dir.files().is_exhausted() {
             self.wait_for_descriptors(deadline).await?;
         }
-        if !partition.is_slow_append(&batch.header, HEADER_LEN + batch.body.len(), now_ms) {
-            return partition.append(batch, acks, now_ms, checks);
+        match partition.try_append(&batch, checks, acks, now_ms).await {
+            Err(ProduceError::WouldBlock) => {}
+            appended => return appended,
         }
         // The first append may be running and hold the lock, so about one producer ID is not charged each time that the
         // log is opened. A roll is not exempt, because a client can cause one with the timestamp of each batch.
-        let is_charged = partition.appended_bytes() > 0
+        let is_charged = partition.published().appended_bytes() > 0
             && batch.header.has_producer_id()
-            && partition.with_producers(|producers| producers.get(batch.header.producer_id).is_none());
+            && partition.unlocked().await.with_producers(|producers| producers.get(batch.header.producer_id).is_none());
         let admitted = is_charged.then(checks.admit).transpose().map(Option::unwrap_or_default);
         let partition = partition.clone();
         let transaction = checks.transaction.cloned();
@@ -92,12 +90,12 @@ impl Partitions {
         let append = move || {
             let admit = || admitted.clone();
             let checks = ProducerChecks { admit: &admit, transaction: transaction.as_ref(), earliest_ms };
-            partition.append(batch, acks, now_ms, checks)
+            partition.append(AppendOrigin::Client(&batch, checks), acks, now_ms)
         };
         blocking_on(&*self.env.tasks, Pool::NewSegments, append).await.unwrap_or(Err(ProduceError::Closed))
     }
 
-    /// Runs [`Partition::append_restored`] on another thread, because it can create several segments. Waits until
+    /// Appends restored batches on another thread, because they can create several segments. Waits until
     /// `deadline` if the logs are out of file descriptors.
     pub(crate) async fn append_restored(
         self: &Arc<Self>,
@@ -109,25 +107,15 @@ impl Partitions {
         self.wait_for_descriptors(deadline).await?;
         let partition = partition.clone();
         let now_ms = self.env.clock.latest_wall_ms();
-        let append = move || partition.append_restored(&batches, acks, now_ms);
+        let append = move || partition.append(AppendOrigin::Copied(&batches), acks, now_ms);
         blocking_on(&*self.env.tasks, Pool::LogIo, append).await.unwrap_or(Err(ProduceError::Closed))
-    }
-
-    /// Loads up to `max_bytes` from offset `from` into the page cache if they are not there, so that reading them does
-    /// not block. Errors are left for that read to report.
-    pub(crate) async fn prefetch(&self, reader: &LogReader, from: Offset, max_bytes: usize) {
-        if from < reader.log_end_offset() && reader.is_cold(from, max_bytes) {
-            let reader = reader.clone();
-            let read = move || drop(reader.read(from, max_bytes, true, Offset::MAX));
-            blocking_on(&*self.env.tasks, Pool::LogIo, read).await;
-        }
     }
 
     /// Waits until enough logs are flushed that another one can be written. Fails at `deadline`.
     pub(super) async fn wait_for_descriptors(self: &Arc<Self>, deadline: Instant) -> Result<(), ProduceError> {
         let mut interval = INITIAL_POLL_INTERVAL;
-        while self.files.is_exhausted() {
-            self.dir.health().check_writable()?;
+        while self.log_dir.files().is_exhausted() {
+            self.log_dir.data_dir().health().check_writable()?;
             if Instant::now() >= deadline {
                 return Err(ProduceError::FlushBacklog);
             }

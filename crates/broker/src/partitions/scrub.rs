@@ -5,10 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_env::task::{Pool, blocking_on};
+use chronik_protocol::types::Offset;
+use chronik_storage::ReadError;
 use tokio::time::sleep;
+use tracing::warn;
 
-use super::{Partition, Partitions};
+use super::{Partition, Partitions, batch_headers};
 
+/// Number of bytes that the scrubber reads per step.
+const SCRUB_READ_BYTES: usize = 1 << 20;
 /// Time that the scrubber sleeps per MiB read, which limits it to 20 MiB/s.
 const SCRUB_DELAY_PER_MIB: Duration = Duration::from_millis(50);
 
@@ -52,7 +57,7 @@ impl Partitions {
         let mut next = partition.offsets().log_start;
         loop {
             let shared = partition.clone();
-            let checked = blocking_on(&*self.env.tasks, Pool::Background, move || shared.scrub_from(next)).await;
+            let checked = blocking_on(&*self.env.tasks, Pool::Background, move || scrub_from(&shared, next)).await;
             if partition.has_corruption() {
                 self.notify_corruption();
             }
@@ -60,5 +65,31 @@ impl Partitions {
             next = after;
             sleep(SCRUB_DELAY_PER_MIB.mul_f64(bytes as f64 / f64::from(1 << 20))).await;
         }
+    }
+}
+
+/// Reads one chunk of records starting at `from` to verify their checksums. Returns the next offset to scrub and
+/// the number of bytes read, or `None` at the end of the log or after a read error. Blocks the calling thread.
+fn scrub_from(partition: &Partition, from: Offset) -> Option<(Offset, usize)> {
+    let end = partition.offsets().log_end;
+    if from >= end {
+        return None;
+    }
+    match partition.reader().read(from, SCRUB_READ_BYTES, true, end) {
+        Ok(batches) => batch_headers(&batches).last().map(|last| (last.next_offset(), batches.len())),
+        Err(ReadError::Corrupt { .. }) => {
+            let ranges = partition.reader().corrupt_ranges();
+            let after = ranges.iter().map(|range| range.to_offset).find(|to| *to > from);
+            after.map(|after| (after, SCRUB_READ_BYTES))
+        }
+        // The records were deleted since the previous step, so scrubbing continues at the new log start offset.
+        Err(ReadError::OutOfRange { log_start_offset, .. }) if log_start_offset > from => Some((log_start_offset, 0)),
+        Err(ReadError::Io(e)) => {
+            warn!(topic = %partition.topic, partition = %partition.key.index, from_offset = %from,
+                "cannot read the log; the current scrub (background scan for corrupt records) skips the rest of \
+                 this partition: {e}");
+            None
+        }
+        Err(_) => None,
     }
 }

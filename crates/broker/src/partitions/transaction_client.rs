@@ -1,4 +1,4 @@
-//! Sends this broker's transaction operations to the controller (decision 0052).
+//! Sends this broker's transaction operations to the controller (`docs/decisions/transactions.md`).
 //!
 //! An operation is sent immediately if few requests are in flight. Otherwise it waits and shares the next request,
 //! which becomes one metadata log entry. The rules are in `chronik_coordinator::transaction`.
@@ -62,9 +62,7 @@ impl TransactionClient {
         let deadline = Instant::now() + OPERATION_TIMEOUT;
         let mut images = self.controller.subscribe();
         loop {
-            if !images.borrow_and_update().supports_transactions() {
-                return Ok(Err(TransactionError::Unsupported));
-            }
+            images.mark_unchanged();
             let response = timeout_at(deadline, self.enqueue((operation.clone(), receipt))).await;
             let result = response.ok().and_then(Result::ok).unwrap_or(Err(SubmitError::OutcomeUnknown));
             let can_retry = async {

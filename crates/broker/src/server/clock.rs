@@ -1,5 +1,5 @@
-//! The broker's wall clock, which follows the time that the cluster agrees on if the machine's clock is wrong (decision
-//! 0048).
+//! The broker's wall clock, which follows the time that the cluster agrees on if the machine's clock is wrong
+//! (`docs/decisions/metadata.md`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,6 @@ use chronik_env::clock::Clock;
 use chronik_env::task::Tasks;
 use chronik_metadata::Image;
 use chronik_metadata::cluster_time::{ClockReport, ClusterTime, REPORT_INTERVAL_MS, TimeEstimate};
-use chronik_metadata::feature_level::Feature;
 use chronik_metadata_log::ControllerHandle;
 use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::types::BrokerId;
@@ -47,16 +46,11 @@ impl ClusterClock {
     ) {
         let trusts_own_clock = is_injected(Fault::LocalClockTrusted);
         if trusts_own_clock || controller.image().quorum().next().is_none() {
-            self.use_own_clock();
+            self.estimate.store(Arc::new(TimeEstimate::ALONE));
         }
         if !trusts_own_clock {
             stop.spawn(tasks, Box::pin(self.clone().synchronize(node_id, controller)));
         }
-    }
-
-    /// Trusts the machine's clock until a controller provides the cluster's time.
-    pub(crate) fn use_own_clock(&self) {
-        self.estimate.store(Arc::new(TimeEstimate::ALONE));
     }
 
     /// Waits until the wall clock can be trusted. Nothing may expire before then.
@@ -72,7 +66,7 @@ impl ClusterClock {
     }
 
     async fn synchronize(self: Arc<Self>, node_id: BrokerId, controller: ControllerHandle) {
-        let is_needed = |image: &Arc<Image>| image.quorum().next().is_some() && image.supports(Feature::ClusterTime);
+        let is_needed = |image: &Arc<Image>| image.quorum().next().is_some();
         // The wait cannot fail, because the metadata log keeps the channel of images open.
         let _ = controller.log().subscribe_cluster().wait_for(is_needed).await;
         let mut leaders = controller.log().subscribe_leader();

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_env::Env;
 use chronik_env::fs::Disk;
 use chronik_env::sync_timer::SyncTimer;
 use chronik_env::task::{Pool, blocking_on};
@@ -11,12 +10,10 @@ use chronik_metadata_log::ControllerHandle;
 use tokio::sync::Mutex;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use crate::access::audit::Audit;
-use crate::context::settings::LiveSettings;
-use crate::context::stop::Stop;
 use crate::log_dir::{DataDir, ReservingDisk};
-use crate::metrics::{Metrics, WINDOW};
-use crate::partitions::{LogCleaner, Partitions};
+use crate::metrics::WINDOW;
+use crate::network::Network;
+use crate::partitions::{LogCleaner, MarkerWriter, Partitions, ProducerBudget};
 
 /// Interval of the frequent checks, such as free disk space and ISR lag. It is also the minimum interval for
 /// compaction and scrubbing.
@@ -28,43 +25,37 @@ const PRODUCER_EVICTION_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The broker components that the periodic tasks use.
 pub(crate) struct MaintenanceContext {
-    pub(crate) env: Env,
-    pub(crate) settings: Arc<LiveSettings>,
+    pub(crate) network: Arc<Network>,
     pub(crate) controller: ControllerHandle,
     pub(crate) dir: Arc<DataDir>,
     pub(crate) disk: ReservingDisk,
     pub(crate) partitions: Arc<Partitions>,
-    pub(crate) audit: Arc<Audit>,
-    pub(crate) metrics: Arc<Metrics>,
-    pub(crate) stop: Stop,
+    pub(crate) markers: Arc<MarkerWriter>,
+    pub(crate) producer_budget: Arc<ProducerBudget>,
 }
 
 /// Starts the periodic disk check. It starts with the heartbeats, before the other tasks, because heartbeats report the
 /// disk state and the rest of startup may be waiting for disk space.
 pub(crate) fn start_disk_check(broker: &Arc<MaintenanceContext>) {
     let timer = Arc::<SyncTimer>::default();
-    let shared = broker.clone();
     let checks = timer.clone();
-    let check_loop = async move {
-        loop {
-            sleep(CHECK_INTERVAL).await;
-            let started_ms = timer.start(shared.env.clock.monotonic_ms());
-            let checked = shared.clone();
-            blocking_on(&*shared.env.tasks, Pool::DiskCheck, move || check_disk(&checked)).await;
-            timer.finish(started_ms, shared.env.clock.monotonic_ms());
-        }
-    };
-    broker.stop.spawn(&*broker.env.tasks, Box::pin(check_loop));
+    repeat(broker, move |broker| run_disk_check(broker, timer.clone()));
     // Sampling is a separate task, because the disk check does not return while the disk is stalled.
-    let shared = broker.clone();
-    let sample_loop = async move {
-        loop {
-            sleep(if has_peers(&shared) { LATENCY_SAMPLE_INTERVAL } else { CHECK_INTERVAL }).await;
-            let timers = [&*checks, &shared.controller.log().metrics().flushes];
-            shared.dir.sample_latency(timers, shared.settings.config().slow_sync_ms);
-        }
-    };
-    broker.stop.spawn(&*broker.env.tasks, Box::pin(sample_loop));
+    repeat(broker, move |broker| sample_latency(broker, checks.clone()));
+}
+
+async fn run_disk_check(broker: Arc<MaintenanceContext>, timer: Arc<SyncTimer>) {
+    sleep(CHECK_INTERVAL).await;
+    let started_ms = timer.start(broker.network.env.clock.monotonic_ms());
+    let checked = broker.clone();
+    blocking_on(&*broker.network.env.tasks, Pool::DiskCheck, move || check_disk(&checked)).await;
+    timer.finish(started_ms, broker.network.env.clock.monotonic_ms());
+}
+
+async fn sample_latency(broker: Arc<MaintenanceContext>, checks: Arc<SyncTimer>) {
+    sleep(if has_peers(&broker) { LATENCY_SAMPLE_INTERVAL } else { CHECK_INTERVAL }).await;
+    let timers = [&*checks, &broker.controller.log().metrics().flushes];
+    broker.dir.sample_latency(timers, broker.network.settings.config().slow_sync_ms);
 }
 
 fn has_peers(broker: &MaintenanceContext) -> bool {
@@ -87,7 +78,7 @@ fn check_disk(broker: &MaintenanceContext) {
         // Whatever space is free belongs to the reserve.
         dir.record_disk_full(0);
     }
-    let config = broker.settings.config();
+    let config = broker.network.settings.config();
     dir.check_space(config.min_free_bytes);
     if log.has_failed() {
         dir.fail("the metadata log has failed; see the earlier log messages");
@@ -101,13 +92,13 @@ fn check_disk(broker: &MaintenanceContext) {
 /// Starts the broker's periodic tasks, except for the disk check. They run on the async runtime that also runs the
 /// controller, and stop when the broker stops.
 pub(crate) fn start(broker: &Arc<MaintenanceContext>) {
-    let retention_interval = Duration::from_millis(broker.settings.config().log_retention_check_interval_ms.max(1));
+    let config = broker.network.settings.config();
+    let retention_interval = Duration::from_millis(config.log_retention_check_interval_ms.max(1));
     // This interval bounds recovery time, because recovery scans only the records appended since the last checkpoint.
-    let checkpoint_interval =
-        Duration::from_millis(broker.settings.config().log_flush_offset_checkpoint_interval_ms.max(1));
+    let checkpoint_interval = Duration::from_millis(config.log_flush_offset_checkpoint_interval_ms.max(1));
     schedule_blocking(broker, Pool::Blocking, Arc::default(), CHECK_INTERVAL, |broker| {
-        broker.audit.rotate_windows();
-        broker.partitions.maybe_alter_isrs()
+        broker.network.audit.rotate_windows();
+        broker.partitions.maybe_alter_isrs(&broker.markers)
     });
     // Checkpointing and retention each visit all partitions and can be slow. They share a lock so that they occupy only
     // one of the background threads.
@@ -115,54 +106,47 @@ pub(crate) fn start(broker: &Arc<MaintenanceContext>) {
     schedule_blocking(broker, Pool::Background, scan_lock.clone(), checkpoint_interval, |broker| {
         broker.partitions.checkpoint()
     });
-    let shared = broker.clone();
-    let journal_loop = async move {
-        loop {
-            shared.partitions.wait_for_full_journal().await;
-            let partitions = shared.partitions.clone();
-            blocking_on(&*shared.env.tasks, Pool::Background, move || partitions.checkpoint_journal()).await;
-        }
-    };
-    broker.stop.spawn(&*broker.env.tasks, Box::pin(journal_loop));
-    let high_watermark_interval = Duration::from_millis(broker.settings.config().high_watermark_checkpoint_interval_ms);
+    repeat(broker, |broker| async move {
+        broker.partitions.log_dir().committer().wait_for_full_journal().await;
+        let partitions = broker.partitions.clone();
+        blocking_on(&*broker.network.env.tasks, Pool::Background, move || partitions.checkpoint_journal()).await;
+    });
+    let high_watermark_interval = Duration::from_millis(config.high_watermark_checkpoint_interval_ms);
     schedule_blocking(broker, Pool::Background, Arc::default(), high_watermark_interval, |broker| {
         broker.partitions.checkpoint_high_watermarks()
     });
     schedule_blocking(broker, Pool::Background, Arc::default(), PRODUCER_EVICTION_INTERVAL, |broker| {
-        broker.partitions.evict_idle_producers()
+        broker.producer_budget.evict_idle_producers()
     });
-    schedule_blocking(broker, Pool::Blocking, Arc::default(), WINDOW, |broker| broker.metrics.rotate_window());
-    let shared = broker.clone();
-    let cleaner_loop = async move {
-        let mut cleaner = LogCleaner::default();
-        loop {
-            // The backoff has a lower bound because a value of 0 would make compaction run in a busy loop.
-            let backoff = Duration::from_millis(shared.settings.config().log_cleaner_backoff_ms);
-            sleep(backoff.max(CHECK_INTERVAL)).await;
-            cleaner.run_once(&shared.partitions).await;
-        }
-    };
-    broker.stop.spawn(&*broker.env.tasks, Box::pin(cleaner_loop));
-    let shared = broker.clone();
-    let scrub_loop = async move {
-        loop {
-            shared.partitions.scrub().await;
-            let delay = Duration::from_millis(shared.settings.config().log_check_interval_ms);
-            sleep(delay.max(CHECK_INTERVAL)).await;
-        }
-    };
-    broker.stop.spawn(&*broker.env.tasks, Box::pin(scrub_loop));
+    schedule_blocking(broker, Pool::Blocking, Arc::default(), WINDOW, |broker| broker.network.metrics.rotate_window());
+    let cleaner = LogCleaner::new(broker.partitions.clone());
+    broker.network.stop.spawn(&*broker.network.env.tasks, Box::pin(cleaner.run(CHECK_INTERVAL)));
+    repeat(broker, |broker| async move {
+        broker.partitions.scrub().await;
+        let delay = Duration::from_millis(broker.network.settings.config().log_check_interval_ms);
+        sleep(delay.max(CHECK_INTERVAL)).await;
+    });
     schedule_blocking(broker, Pool::Background, scan_lock, retention_interval, |broker| {
         broker.partitions.apply_retention(&broker.controller.cluster_image())
     });
+    repeat(broker, |broker| async move {
+        sleep(CHECK_INTERVAL).await;
+        broker.partitions.advance_log_starts().await;
+    });
+}
+
+/// Runs `step` again and again until the broker stops.
+fn repeat<F: Future<Output = ()> + Send + 'static>(
+    broker: &Arc<MaintenanceContext>,
+    step: impl Fn(Arc<MaintenanceContext>) -> F + Send + Sync + 'static,
+) {
     let shared = broker.clone();
-    let log_start_loop = async move {
+    let work = async move {
         loop {
-            sleep(CHECK_INTERVAL).await;
-            shared.partitions.advance_log_starts().await;
+            step(shared.clone()).await;
         }
     };
-    broker.stop.spawn(&*broker.env.tasks, Box::pin(log_start_loop));
+    broker.network.stop.spawn(&*broker.network.env.tasks, Box::pin(work));
 }
 
 /// Runs `work` on `pool` every `period`. Tasks that share `lock` never run concurrently.
@@ -173,10 +157,10 @@ fn schedule_blocking(
     period: Duration,
     work: fn(&MaintenanceContext),
 ) {
-    let tasks = broker.env.tasks.clone();
+    let tasks = broker.network.env.tasks.clone();
     let broker = broker.clone();
     tasks.spawn_control(Box::pin(async move {
-        let mut stop = broker.stop.clone();
+        let mut stop = broker.network.stop.clone();
         let mut ticks = interval(period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ticks.reset();
@@ -188,7 +172,7 @@ fn schedule_blocking(
                     let _guard = lock.lock().await;
                     let shared = broker.clone();
                     // The job has no result only if the thread pool has shut down.
-                    blocking_on(&*broker.env.tasks, pool, move || work(&shared)).await;
+                    blocking_on(&*broker.network.env.tasks, pool, move || work(&shared)).await;
                 }
             }
         }

@@ -19,10 +19,9 @@ use crate::context::settings::Loggers;
 use crate::context::state::{Event, Phase};
 use crate::context::stop::Stop;
 use crate::error::StartError;
-use crate::http::{Gateway, HttpState};
+use crate::http::Gateway;
 use crate::kafka::dispatch::Api;
-use crate::log_dir::{DataDir, Identity};
-use crate::network::Network;
+use crate::log_dir::Identity;
 use crate::partitions::Partitions;
 
 /// Maximum time that shutdown waits for queued audit events to be written to the audit topic.
@@ -33,17 +32,12 @@ const GROUP_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running Chronik node: a Kafka broker together with its replica of the metadata log.
 pub struct Broker {
-    pub(crate) network: Arc<Network>,
+    node: phases::Node,
     pub(crate) api: Arc<Api>,
-    dir: Arc<DataDir>,
     controller: ControllerHandle,
     partitions: Arc<Partitions>,
     lifecycle: Arc<BrokerLifecycle>,
     stopping: watch::Sender<bool>,
-    /// The bound addresses, in the order of the configured listeners.
-    addresses: Vec<SocketAddr>,
-    http_address: Option<SocketAddr>,
-    http_state: Arc<HttpState>,
 }
 
 impl Broker {
@@ -91,34 +85,21 @@ impl Broker {
         components.start_tasks(&node.network);
         components.initialize_cluster(&node.network, &config.initial_topics, min_insync_replicas).await?;
         components.serve_clients(&node.network);
-        let phases::Node { network, dir, addresses, http_address, http_state, .. } = node;
         let phases::Components { api, controller, partitions, lifecycle, .. } = components;
-        let broker = Broker {
-            network,
-            api,
-            dir,
-            controller,
-            partitions,
-            lifecycle,
-            stopping,
-            addresses,
-            http_address,
-            http_state,
-        };
-        Ok(Arc::new(broker))
+        Ok(Arc::new(Broker { node, api, controller, partitions, lifecycle, stopping }))
     }
 
     /// Shuts the broker down: moves leadership to other brokers, stops serving, and flushes and closes all logs. Writes
     /// the clean shutdown marker only if all data is durable.
     pub async fn shutdown(&self) {
         // Audit events that are still queued after the timeout appear only in the broker's log output.
-        let _ = tokio::time::timeout(AUDIT_DRAIN_TIMEOUT, self.network.audit.wait_until_stored()).await;
+        let _ = tokio::time::timeout(AUDIT_DRAIN_TIMEOUT, self.node.network.audit.wait_until_stored()).await;
         self.lifecycle.controlled_shutdown().await;
-        self.network.state.apply(Event::Enter(Phase::ShuttingDown));
+        self.node.network.state.apply(Event::Enter(Phase::ShuttingDown));
         self.stopping.send_replace(true);
         self.partitions.set_stopping();
         let partitions = self.partitions.clone();
-        let mut clean = blocking(&*self.network.env.tasks, move || partitions.close()).await.unwrap_or(false);
+        let mut clean = blocking(&*self.node.network.env.tasks, move || partitions.close()).await.unwrap_or(false);
         // Abandoning a write is safe, because the responses that depend on it are sent only after it is committed.
         if tokio::time::timeout(GROUP_DRAIN_TIMEOUT, self.api.group.groups.wait_for_writes()).await.is_err() {
             warn!(
@@ -129,11 +110,13 @@ impl Broker {
         self.controller.shutdown().await;
         if clean && !self.controller.log().has_failed() {
             let partitions = self.partitions.clone();
-            clean = blocking(&*self.network.env.tasks, move || partitions.checkpoint_metadata()).await.unwrap_or(false);
+            let controller = self.controller.clone();
+            let checkpoint = move || partitions.log_dir().checkpoint_metadata(&controller);
+            clean = blocking(&*self.node.network.env.tasks, checkpoint).await.unwrap_or(false);
         }
-        if clean && !self.controller.log().has_failed() && self.dir.check_in_place() {
+        if clean && !self.controller.log().has_failed() && self.node.dir.check_in_place() {
             let broker_epoch = if self.partitions.has_crashed_logs() { -1 } else { self.lifecycle.broker_epoch };
-            if let Err(e) = self.dir.mark_clean(broker_epoch) {
+            if let Err(e) = self.node.dir.mark_clean(broker_epoch) {
                 error!("cannot write the clean shutdown marker; the next start will run log recovery: {e}");
             }
         } else {
@@ -148,22 +131,22 @@ impl Broker {
     /// Starts to sample the node's activity, and makes the HTTP server pass the paths that it does not know to the
     /// router that `routes` returns. `routes` is called for the first such request.
     pub fn serve_http(&self, routes: fn(Gateway) -> axum::Router) {
-        self.http_state.extend(&self.network, &self.addresses, routes);
+        self.node.http_state.extend(&self.node.addresses, routes);
     }
 
     /// Returns the bound addresses, in the order of the configured listeners.
     pub fn addresses(&self) -> &[SocketAddr] {
-        &self.addresses
+        &self.node.addresses
     }
 
     /// Returns the address of the HTTP listener for health checks and metrics, or `None` if it is disabled.
     pub fn http_address(&self) -> Option<SocketAddr> {
-        self.http_address
+        self.node.http_address
     }
 
     /// Returns the cluster ID, node ID and directory ID of this broker's data directory.
     pub fn identity(&self) -> Arc<Identity> {
-        self.dir.identity()
+        self.node.dir.identity()
     }
 
     /// Returns this broker's latest metadata image.
@@ -190,7 +173,7 @@ impl Broker {
 
     /// Returns whether the data directory has failed, for example after a write or fsync error.
     pub fn has_failed(&self) -> bool {
-        self.dir.has_failed()
+        self.node.dir.has_failed()
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_client::{ClientError, CommittedOffset, TopicInfo};
 use chronik_metadata::controller::{AUDIT_TOPIC, RESERVED_TOPICS};
+use chronik_metadata::image::{RESTORING, WRITE_STATE};
 use chronik_protocol::id::encode_id;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -22,8 +23,6 @@ use crate::error::CliError;
 use crate::progress::Progress;
 use crate::report::Report;
 
-/// The DescribeConfigs source of a config that is set on the topic.
-const TOPIC_CONFIG_SOURCE: i8 = 1;
 /// The topic configs that list broker IDs for a reassignment, and so have no meaning in another cluster.
 const THROTTLE_KEYS: [&str; 2] = ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 
@@ -236,12 +235,16 @@ async fn copy_topic(copier: &mut Copier<'_>, source: &Source<'_>, starts: &[i64]
     let mut configs = Configs::new();
     let mut inherited = Configs::new();
     for entry in copier.session.topic_configs(info).await? {
+        let is_override = entry.is_topic_override();
         let Some(value) = entry.value.filter(|_| !THROTTLE_KEYS.contains(&entry.name.as_str())) else { continue };
-        if entry.source == TOPIC_CONFIG_SOURCE {
+        if is_override {
             configs.insert(entry.name, value);
         } else if RETENTION_KEYS.contains(&entry.name.as_str()) {
             inherited.insert(entry.name, value);
         }
+    }
+    if configs.remove(WRITE_STATE).is_some_and(|state| state == RESTORING) {
+        copier.warnings.push(format!("topic {} may be incomplete, because its restore has not finished", info.name));
     }
     // A partition has additional replicas during a reassignment.
     let replicas = info.partitions.iter().map(|partition| partition.replicas.len()).min().unwrap_or(1);

@@ -1,4 +1,4 @@
-//! The files of a backup directory (decision 0058). This module encodes and decodes them, and opens none.
+//! The files of a backup directory (`docs/decisions/tools.md`). This module encodes and decodes them, and opens none.
 //!
 //! A *manifest* describes one *generation*, which is the result of one run of `chronik backup`. It is a JSON document
 //! followed by a checksum line. A *record file* is a sequence of [restored batches](chronik_protocol::restore) of one

@@ -1,4 +1,5 @@
-//! `chronik backup` and `chronik restore`, which copy a running cluster to a directory and back (decision 0058).
+//! `chronik backup` and `chronik restore`, which copy a running cluster to a directory and back
+//! (`docs/decisions/tools.md`).
 //!
 //! Both commands are Kafka clients, and never access a data directory. They copy one partition at a time, so the
 //! records in memory are those of one request.

@@ -2,7 +2,7 @@
 //!
 //! Offsets without records, such as those of transaction markers, become empty batches. The leader appends a request
 //! only at the offset that it names. After a failed request, the records that the partition has gained are compared
-//! with the backup, so that a record from another producer is never mistaken for a restored one.
+//! with the backup, so that the records of another restore are never mistaken for those of this one.
 
 use std::ops::Range;
 
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use chronik_client::{ClientError, FetchedBatch};
 use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::records::{self, Limits};
+use chronik_protocol::records;
 use chronik_protocol::restore::{self, MAX_BATCHES, MAX_OFFSETS};
 use chronik_protocol::types::Offset;
 use tokio::time::Instant;
@@ -21,10 +21,10 @@ use super::records_from;
 use super::session::{HIGH_WATERMARK, PartitionRef, Session, cannot, is_transient};
 use crate::error::CliError;
 use crate::progress::Progress;
+use crate::storage::DECOMPRESSION_LIMITS;
 
 /// The size that a request exceeds only if it has a single larger batch.
 const REQUEST_BYTES: usize = 4 << 20;
-const DECOMPRESSION_LIMITS: Limits = Limits { max_output_bytes: 1 << 30 };
 
 /// The way in which a partition's records must match the backup.
 #[derive(Clone, Copy, PartialEq, Eq)]

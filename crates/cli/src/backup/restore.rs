@@ -1,12 +1,13 @@
 //! One run of `chronik restore`.
 //!
 //! The run changes nothing until it has verified the backup and checked every topic. It creates each topic *staged*:
-//! with retention and compaction turned off, and with a config value that marks it as incomplete. The real configs are
-//! set last. The cluster therefore shows what an interrupted run has left to do, and the directory is only read.
+//! in the write state `restoring`, which rejects producers and suspends retention and compaction. The topics become
+//! writable last. The cluster therefore shows what an interrupted run has left to do, and the directory is only read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_client::{Client, ClientError, CommittedOffset, ConfigChange, NewTopic, Resource, ResourceType, TopicInfo};
+use chronik_metadata::image::{RESTORING, WRITE_STATE};
 use chronik_protocol::error::ErrorCode;
 use serde_json::json;
 
@@ -21,10 +22,6 @@ use crate::progress::Progress;
 use crate::report::Report;
 use crate::timestamp::format_utc;
 
-/// The config that marks a staged topic. Its value is too high to delete anything, and is unlikely to be chosen.
-/// The brokers accept restored batches only for a topic that has it.
-const STAGED_MARKER: (&str, &str) = ("retention.bytes", "9223372036854775058");
-const STAGED_CONFIGS: [(&str, &str); 3] = [("cleanup.policy", "delete"), ("retention.ms", "-1"), STAGED_MARKER];
 /// The maximum number of partitions in one OffsetCommit request, whose metadata must fit in one metadata log entry.
 const MAX_COMMITTED_PARTITIONS: usize = 500;
 
@@ -91,7 +88,7 @@ pub async fn run(args: &RestoreArgs, warnings: &mut Warnings) -> Result<Summary,
             let mut writer = settings::Writer { session: &mut session, counts: &mut counts, warnings };
             writer.write(&manifest.settings, &existing_users, &args.skip).await?;
         }
-        set_topic_configs(&mut session, &pending, warnings).await?;
+        make_writable(&mut session, &pending, warnings).await?;
         conclusion = format!("Restored generation {generation} from {started}.");
     }
     Ok(Summary { topics: report, conclusion, generation, counts: (!args.dry_run).then_some(counts) })
@@ -112,6 +109,7 @@ fn select(directory: &Directory, args: &RestoreArgs) -> Result<Manifest, CliErro
     for topic in &mut manifest.topics {
         topic.replication_factor = args.replication_factor.unwrap_or(topic.replication_factor);
         topic.configs.extend(args.config.iter().cloned());
+        topic.configs.remove(WRITE_STATE);
     }
     Ok(manifest)
 }
@@ -214,12 +212,8 @@ async fn inspect(
 }
 
 async fn is_staged(session: &mut Session, topic: &TopicInfo) -> Result<bool, ClientError> {
-    let (key, value) = STAGED_MARKER;
-    Ok(session
-        .topic_configs(topic)
-        .await?
-        .iter()
-        .any(|entry| entry.name == key && entry.value.as_deref() == Some(value)))
+    let configs = session.topic_configs(topic).await?;
+    Ok(configs.iter().any(|entry| entry.name == WRITE_STATE && entry.value.as_deref() == Some(RESTORING)))
 }
 
 async fn create(
@@ -245,8 +239,10 @@ async fn create(
 
 /// Creates a staged topic, and waits until the metadata lists it.
 async fn stage(session: &mut Session, topic: &Topic) -> Result<TopicInfo, ClientError> {
-    let mut configs = topic.configs.clone();
-    configs.extend(STAGED_CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    // The old brokers' retention is set now, in case an operator makes the topic writable before it is complete.
+    let mut configs = topic.inherited.clone();
+    configs.extend(topic.configs.clone());
+    configs.insert(WRITE_STATE.to_owned(), RESTORING.to_owned());
     // The topic exists if a request that timed out has created it, or if another client has.
     let existed = match create(session, topic, configs, false).await {
         Ok(()) => None,
@@ -365,9 +361,9 @@ async fn restore_committed_offsets(
     Ok(changed)
 }
 
-/// Replaces the staged configs with the real ones. A topic keeps the retention that it had from its old brokers,
+/// Makes the topics writable with their final configs. A topic keeps the retention that it had from its old brokers,
 /// because the defaults of the new ones could delete its records.
-async fn set_topic_configs(session: &mut Session, topics: &[&Topic], warnings: &mut Warnings) -> Result<(), CliError> {
+async fn make_writable(session: &mut Session, topics: &[&Topic], warnings: &mut Warnings) -> Result<(), CliError> {
     if topics.is_empty() {
         return Ok(());
     }
@@ -375,6 +371,7 @@ async fn set_topic_configs(session: &mut Session, topics: &[&Topic], warnings: &
     let mut pinned = BTreeMap::<String, Vec<&str>>::new();
     for topic in topics {
         let mut changes: Vec<_> = topic.configs.iter().map(|(k, v)| ConfigChange::Set(k.clone(), v.clone())).collect();
+        changes.push(ConfigChange::Delete(WRITE_STATE.to_owned()));
         for key in RETENTION_KEYS.into_iter().filter(|key| !topic.configs.contains_key(*key)) {
             changes.push(match topic.inherited.get(key).filter(|value| defaults.get(key) != Some(*value)) {
                 Some(value) => {
@@ -385,7 +382,7 @@ async fn set_topic_configs(session: &mut Session, topics: &[&Topic], warnings: &
             });
         }
         let resource = Resource { kind: ResourceType::Topic, name: topic.name.clone() };
-        let action = format!("set the configs of topic {}", topic.name);
+        let action = format!("make topic {} writable", topic.name);
         session.call(&action, async |client| client.alter_configs(&resource, &changes, false).await).await?;
     }
     for (setting, topics) in pinned {

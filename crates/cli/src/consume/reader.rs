@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
-use chronik_client::{
-    ApiError, Client, ClientError, FetchLimits, Fetcher, GroupMember, OffsetSpec, TopicPartition, Unavailability,
-};
+use chronik_client::{ApiError, Client, FetchLimits, Fetcher, GroupMember, OffsetSpec, TopicPartition, Unavailability};
 use chronik_protocol::error::ErrorCode;
 use tokio::time::{Instant, sleep};
 
@@ -210,8 +208,7 @@ impl<'a> Reader<'a> {
     ///
     /// Returns an error that lists the partitions that were unavailable and not fully read.
     pub fn check_complete(&self) -> Result<(), CliError> {
-        let unread: Vec<_> =
-            self.unread_partitions().map(|(tp, unavailability)| (tp.clone(), unavailability.clone())).collect();
+        let unread: Vec<_> = self.unread_partitions().collect();
         let reached_count = self.options.count.is_some_and(|count| self.printed >= count);
         if !self.options.exit_at_end || reached_count || unread.is_empty() {
             return Ok(());
@@ -258,7 +255,7 @@ impl<'a> Reader<'a> {
                         partition_label(&tp)
                     )));
                 }
-                Err(e) => return Err(ClientError::from(e).into()),
+                Err(e) => return Err(e.into()),
             };
             let mut next = self.fetcher.positions().get(&tp).copied();
             for record in records {
@@ -313,7 +310,7 @@ impl<'a> Reader<'a> {
             && !unavailable.is_empty()
             && unavailable.values().all(|unavailability| unavailability.since.elapsed() >= timeout)
         {
-            let unavailable: Vec<_> = unavailable.clone().into_iter().collect();
+            let unavailable: Vec<_> = unavailable.iter().collect();
             return Err(CliError::Failed(format!(
                 "cannot consume because all partitions are unavailable: {}",
                 format_unavailable(&unavailable)
@@ -326,11 +323,10 @@ impl<'a> Reader<'a> {
             let is_abandoned = self.options.exit_at_end && self.has_timed_out(unavailability);
             !self.warned.contains(tp) && !is_abandoned && unavailability.since.elapsed() >= UNAVAILABLE_GRACE_PERIOD
         };
-        let new = unavailable.iter().filter(|(tp, unavailability)| is_new(tp, unavailability));
-        let new: Vec<_> = new.map(|(tp, unavailability)| (tp.clone(), unavailability.clone())).collect();
+        let new: Vec<_> = unavailable.iter().filter(|(tp, unavailability)| is_new(tp, unavailability)).collect();
         if !new.is_empty() {
             eprintln!("chronik: waiting for unavailable partitions: {}", format_unavailable(&new));
-            self.warned.extend(new.into_iter().map(|(tp, _)| tp));
+            self.warned.extend(new.into_iter().map(|(tp, _)| tp.clone()));
         }
         Ok(())
     }
@@ -355,7 +351,7 @@ fn partition_label((topic, partition): &TopicPartition) -> String {
 }
 
 /// Formats unavailable partitions grouped by topic and reason: `t partitions 0, 2: REASON; u partition 1: REASON`.
-fn format_unavailable(unavailable: &[(TopicPartition, Unavailability)]) -> String {
+fn format_unavailable(unavailable: &[(&TopicPartition, &Unavailability)]) -> String {
     let mut grouped: BTreeMap<(&str, String), Vec<i32>> = BTreeMap::new();
     for ((topic, partition), unavailability) in unavailable {
         grouped.entry((topic, unavailability.reason.to_string())).or_default().push(*partition);

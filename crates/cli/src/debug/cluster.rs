@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use chronik_admin::replicas::stored_topics;
 use chronik_client::{
     Client, ClientError, ConfigEntry, EndpointType, EntityQuotas, NodeInfo, Quorum, QuorumMember, Reassignment,
-    Resource, ResourceType, UserInfo, config_source_name,
+    Resource, UserInfo, config_source_name,
 };
 use chronik_metadata::Record;
 use chronik_metadata::controller::META_TOPIC;
@@ -17,7 +17,6 @@ use super::bundle::Bundle;
 use crate::acl::acl_report;
 use crate::cluster::no_controller;
 use crate::consume::metadata_log;
-use crate::topic::DYNAMIC_TOPIC_CONFIG;
 
 /// The number of entries to read from the end of the metadata log, most of which are usually offset commits.
 const SCANNED_ENTRIES: i64 = 50_000;
@@ -87,9 +86,8 @@ fn quorum_json(quorum: &Quorum) -> Value {
 }
 
 async fn topic_configs(client: &mut Client, topic: &str) -> Result<Value, ClientError> {
-    let configs =
-        client.describe_configs(&Resource { kind: ResourceType::Topic, name: topic.to_owned() }, None).await?;
-    Ok(configs.iter().filter(|config| config.source == DYNAMIC_TOPIC_CONFIG).map(config_json).collect())
+    let configs = client.describe_configs(&Resource::topic(topic), None).await?;
+    Ok(configs.iter().filter(|config| config.is_topic_override()).map(config_json).collect())
 }
 
 /// Converts a config to JSON. The value of a sensitive config is omitted, even if a broker has returned it.

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use chronik_admin::replicas::{broker_resource, partitions};
+use chronik_admin::replicas::partitions;
 use chronik_client::{
     Client, ClientError, Isolation, LogDir, MemberDescription, Metadata, NodeInfo, OffsetSpec, PartitionInfo,
-    ReplicaLog, TopicInfo,
+    ReplicaLog, Resource, TopicInfo,
 };
 use chronik_protocol::api;
 use chronik_protocol::id::encode_id;
@@ -27,7 +27,7 @@ pub async fn collect(bundle: &Bundle, mut client: Client, node: &NodeInfo) -> Op
             return None;
         }
     }
-    let configs = client.describe_configs(&broker_resource(id), None).await;
+    let configs = client.describe_configs(&Resource::broker(id), None).await;
     let configs = bundle.add(&name("configs.json"), configs, |configs| configs.iter().map(config_json).collect());
     // Each node's own metadata is included, because an isolated node has a different view of the cluster.
     let metadata = bundle.add(&name("topics.json"), client.metadata(None, false).await, metadata_json);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use chronik_admin::offset_reset::{self, ResetTarget};
 use chronik_client::{Client, ClientError, FetchLimits, Fetcher, GroupMember, GroupOptions, Isolation, OffsetSpec};
 use chronik_env::clock::Clock;
 use chronik_env::real::RealClock;
@@ -10,7 +11,7 @@ use chronik_protocol::error::ErrorCode;
 use tokio::time::sleep;
 
 use super::shop::DemoGroup;
-use super::{client_named, offsets, retry, warn};
+use super::{client_named, retry, warn};
 
 /// The pause after a consumer has processed some records and committed their offsets.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -45,13 +46,9 @@ pub async fn commit_initial_offsets(client: &mut Client, group: &DemoGroup) -> R
     }
     let topic = client.topic(group.topic).await?;
     let start_ms = RealClock::default().wall_ms() - group.initial_lag_minutes * 60_000;
-    let mut positions = offsets(client, &topic, OffsetSpec::Latest).await?;
-    let found = offsets(client, &topic, OffsetSpec::At(start_ms)).await?;
-    positions.extend(found.into_iter().filter(|(_, offset)| *offset >= 0));
-    for (_, _, result) in client.commit_offsets(group.name, -1, "", &to_commit(group, &positions)).await? {
-        result?;
-    }
-    Ok(())
+    let partitions = topic.partitions.iter().map(|p| (topic.name.clone(), p.index)).collect();
+    let mut plan = offset_reset::plan(client, group.name, Some(partitions), |_| ResetTarget::Time(start_ms)).await?;
+    offset_reset::apply(client, group.name, &mut plan).await
 }
 
 fn to_commit(group: &DemoGroup, positions: &BTreeMap<i32, i64>) -> Vec<(String, i32, i64)> {

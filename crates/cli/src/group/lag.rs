@@ -5,7 +5,8 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use chronik_admin::groups::{PartitionProgress, group_progress};
-use chronik_admin::record_times::{NextRecord, Position, RecordTimes};
+use chronik_admin::lag::{LagStatus, Standstill, lag_seconds, lagging_position};
+use chronik_admin::record_times::{NextRecord, RecordTimes};
 use chronik_client::{ApiError, Client, ClientError, GroupDescription, TopicPartition};
 use chronik_env::clock::Clock;
 use chronik_env::real::{self, RealClock};
@@ -40,37 +41,8 @@ pub struct Lag {
     stuck_after: Duration,
 }
 
-/// The state of a group's consumption of a partition, from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Status {
-    CaughtUp,
-    Behind,
-    NoConsumer,
-    Stuck,
-}
-
-impl Status {
-    fn name(self) -> &'static str {
-        match self {
-            Status::CaughtUp => "caught up",
-            Status::Behind => "behind",
-            Status::NoConsumer => "no consumer",
-            Status::Stuck => "STUCK",
-        }
-    }
-}
-
-/// The period for which a group's committed offset of a partition has not changed.
-#[derive(Clone, Copy)]
-struct Standstill {
-    committed: Option<i64>,
-    /// The end offset when the committed offset was first seen.
-    first_end: i64,
-    /// The time since which the partition has had both a member and unread records at this committed offset.
-    unread_since: Option<Instant>,
-}
-
-type Standstills = BTreeMap<String, BTreeMap<TopicPartition, Standstill>>;
+/// The standstill of each group on each of its partitions.
+type Standstills = BTreeMap<(String, TopicPartition), Standstill>;
 /// A group's name, and its description and progress or the coordinator's error.
 type GroupLag = (String, Result<(GroupDescription, Vec<PartitionProgress>), ApiError>);
 
@@ -140,6 +112,7 @@ impl Monitor<'_> {
         let columns = &COLUMNS[..COLUMNS.len() - usize::from(!self.args.watch)];
         let mut report = Report::new(columns);
         let mut stuck = Vec::new();
+        let now_ms = RealClock::default().wall_ms();
         let previous = std::mem::take(&mut self.standstills);
         for (name, group) in &groups {
             let (group, progress) = match group {
@@ -153,7 +126,7 @@ impl Monitor<'_> {
             let mut available = Vec::new();
             for p in progress {
                 match &p.end {
-                    Ok(end) => available.push((p, self.observe(name, p, *end, &previous, &mut stuck))),
+                    Ok(_) => available.push((p, self.observe(name, p, &previous, &mut stuck))),
                     Err(e) => report.add_api_error(vec![json!(name), json!(group.state), json!(p.topic), json!(1)], e),
                 }
             }
@@ -164,8 +137,9 @@ impl Monitor<'_> {
             for topic in available.chunk_by(|(a, _), (b, _)| a.topic == b.topic) {
                 // The lag is unknown if any partition has no committed offset.
                 let lag: Option<i64> = topic.iter().map(|(p, _)| p.lag()).sum();
-                let seconds = topic.iter().try_fold(0, |max, (p, _)| Some(self.lag_seconds(p)?.max(max)));
-                let status = topic.iter().map(|(_, status)| *status).max().map(Status::name);
+                let seconds =
+                    topic.iter().try_fold(0, |max, (p, _)| Some(lag_seconds(p, self.next_record(p), now_ms)?.max(max)));
+                let status = topic.iter().map(|(_, status)| *status).max().map(status_name);
                 let cells = [json!(topic[0].0.topic), json!(topic.len()), json!(lag), json!(seconds), json!(status)];
                 report.add_row(row(cells).take(columns.len()).collect());
             }
@@ -173,14 +147,8 @@ impl Monitor<'_> {
         Ok((report, stuck))
     }
 
-    /// Returns the age of the oldest record that the group has not consumed, or `None` if it is unknown.
-    fn lag_seconds(&self, progress: &PartitionProgress) -> Option<i64> {
-        let Some(position) = lagging_position(progress) else { return progress.lag() };
-        match self.times.get(&position)? {
-            NextRecord::Absent => Some(0),
-            // The producer's clock can be ahead of this machine's, and -1 means that the record has no timestamp.
-            NextRecord::At(ms) => (ms >= 0).then(|| (RealClock::default().wall_ms() - ms).max(0) / 1000),
-        }
+    fn next_record(&self, progress: &PartitionProgress) -> Option<NextRecord> {
+        self.times.get(&lagging_position(progress)?)
     }
 
     /// Compares a partition's progress with the `previous` refresh. Adds the partition to `stuck` if it is stuck.
@@ -188,58 +156,40 @@ impl Monitor<'_> {
         &mut self,
         group: &str,
         progress: &PartitionProgress,
-        end: i64,
         previous: &Standstills,
         stuck: &mut Vec<Value>,
-    ) -> Status {
-        let key = (progress.topic.clone(), progress.partition);
-        let unchanged = previous
-            .get(group)
-            .and_then(|of_group| of_group.get(&key))
-            .filter(|seen| seen.committed == progress.current)
-            .copied();
-        let mut seen =
-            unchanged.unwrap_or(Standstill { committed: progress.current, first_end: end, unread_since: None });
-        let has_unread = match lagging_position(progress) {
-            Some(position) => self.times.get(&position) != Some(NextRecord::Absent),
-            // Without a committed offset, only the records that arrive later are known to be unread.
-            None => progress.current.is_none() && end > seen.first_end,
-        };
-        // A member that has just received the partition is not stuck, however old the committed offset is.
-        let is_waiting = has_unread && progress.member.is_some();
-        seen.unread_since = is_waiting.then(|| seen.unread_since.unwrap_or_else(Instant::now));
-        self.standstills.entry(group.to_owned()).or_default().insert(key, seen);
-        match (seen.unread_since.map(|since| since.elapsed()), &progress.member) {
-            _ if !has_unread => Status::CaughtUp,
-            (None, _) | (_, None) => Status::NoConsumer,
-            (Some(elapsed), Some(_)) if elapsed < self.args.stuck_after => Status::Behind,
-            (Some(elapsed), Some(member)) => {
-                stuck.push(json!({
-                    "group": group, "topic": progress.topic, "partition": progress.partition,
-                    "offset": progress.current, "stuck_seconds": elapsed.as_secs(), "lag": progress.lag(),
-                    "lag_growth": end - seen.first_end, "client": member.client_id, "host": member.host,
-                    "member": member.member_id,
-                }));
-                Status::Stuck
-            }
+    ) -> LagStatus {
+        let key = (group.to_owned(), (progress.topic.clone(), progress.partition));
+        let mut standstill = previous.get(&key).copied().unwrap_or_default();
+        let status = standstill.observe(progress, self.next_record(progress), Instant::now(), self.args.stuck_after);
+        self.standstills.insert(key, standstill);
+        if let (LagStatus::Stuck(elapsed), Some(member)) = (status, &progress.member) {
+            stuck.push(json!({
+                "group": group, "topic": progress.topic, "partition": progress.partition,
+                "offset": progress.current, "stuck_seconds": elapsed.as_secs(), "lag": progress.lag(),
+                "lag_growth": standstill.growth(progress), "client": member.client_id, "host": member.host,
+                "member": member.member_id,
+            }));
         }
+        status
     }
 }
 
-/// Returns the partition and its committed offset if that offset is below the end offset.
-fn lagging_position(progress: &PartitionProgress) -> Option<Position> {
-    let committed = progress.current.filter(|_| progress.lag() > Some(0))?;
-    Some(((progress.topic.clone(), progress.partition), committed))
+fn status_name(status: LagStatus) -> &'static str {
+    match status {
+        LagStatus::CaughtUp => "caught up",
+        LagStatus::Behind => "behind",
+        LagStatus::NoConsumer => "no consumer",
+        LagStatus::Stuck(_) => "STUCK",
+    }
 }
 
 fn print_table(time: &str, report: Report, stuck: &[Value]) -> Result<(), CliError> {
     const STUCK_COLUMNS: &[&str] =
         &["group", "topic", "partition", "offset", "stuck_seconds", "lag", "lag_growth", "client", "host", "member"];
     print_line(&format!("{}{time}", if io::stdout().is_terminal() { CLEAR_SCREEN } else { "" }))?;
-    match report.print(Output::Table) {
-        Ok(()) | Err(CliError::ItemsFailed(_)) => print_line("")?,
-        Err(failure) => return Err(failure),
-    }
+    report.print_table()?;
+    print_line("")?;
     if stuck.is_empty() {
         return Ok(());
     }

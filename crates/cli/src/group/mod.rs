@@ -4,25 +4,17 @@ mod lag;
 mod reset;
 
 use chronik_admin::groups::{PartitionProgress, group_progress};
-use chronik_client::{Client, ClientError, GroupDescription};
+use chronik_client::{ApiError, Client, ClientError, GroupDescription};
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
 
-use crate::common::CommonArgs;
+use crate::common::Subcommands;
 use crate::error::CliError;
 use crate::report::{Output, Report, print_json, print_line};
 use crate::topic::resolve_partitions;
 
-#[derive(Debug, ClapArgs)]
-pub struct Args {
-    #[command(flatten)]
-    pub common: CommonArgs,
-    #[command(subcommand)]
-    command: Command,
-}
-
 #[derive(Debug, Subcommand)]
-enum Command {
+pub enum Command {
     /// List consumer groups
     List,
     /// Show the members, committed offsets and lag of consumer groups
@@ -36,14 +28,14 @@ enum Command {
 }
 
 #[derive(Debug, ClapArgs)]
-struct Describe {
+pub struct Describe {
     /// Groups to describe
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
 }
 
 #[derive(Debug, ClapArgs)]
-struct Delete {
+pub struct Delete {
     /// Groups to delete, or to delete offsets from
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
@@ -52,7 +44,7 @@ struct Delete {
     topics: Vec<String>,
 }
 
-pub async fn run(args: Args) -> Result<(), CliError> {
+pub async fn run(args: Subcommands<Command>) -> Result<(), CliError> {
     let mut client = args.common.client()?;
     let output = args.common.output;
     match args.command {
@@ -108,10 +100,6 @@ async fn run_describe(client: &mut Client, output: Output, args: &Describe) -> R
     }
 }
 
-fn number_or_null(number: Option<i64>) -> Value {
-    number.map_or(Value::Null, |number| json!(number))
-}
-
 fn describe_table(group: &GroupDescription, progress: &[PartitionProgress]) -> Result<(), CliError> {
     let GroupDescription { group: name, state, group_type, protocol, coordinator, members, .. } = group;
     let protocol = if protocol.is_empty() { "-" } else { protocol };
@@ -128,9 +116,9 @@ fn describe_table(group: &GroupDescription, progress: &[PartitionProgress]) -> R
         report.add_row(vec![
             json!(p.topic),
             json!(p.partition),
-            number_or_null(p.current),
-            number_or_null(p.end.as_ref().ok().copied()),
-            number_or_null(p.lag()),
+            json!(p.current),
+            json!(p.end.as_ref().ok().copied()),
+            json!(p.lag()),
             member(|m| &m.member_id),
             member(|m| &m.client_id),
             member(|m| &m.host),
@@ -165,13 +153,11 @@ fn describe_json(group: &GroupDescription, progress: &[PartitionProgress]) -> Va
 
 async fn run_delete(client: &mut Client, output: Output, args: &Delete) -> Result<(), CliError> {
     if args.topics.is_empty() {
+        // An unreachable cluster is one error, not one for each group.
+        client.any_broker().await?;
         let mut report = Report::new(&["group", "result"]);
         for group in &args.groups {
-            match client.delete_group(group).await {
-                Ok(()) => report.add_row(vec![json!(group), json!("deleted")]),
-                Err(ClientError::Api(e)) => report.add_api_error(vec![json!(group)], &e),
-                Err(e) => return Err(e.into()),
-            }
+            report.add_result(vec![json!(group)], client.delete_group(group).await.map(|()| [json!("deleted")]));
         }
         return report.print(output);
     }
@@ -185,14 +171,10 @@ async fn run_delete(client: &mut Client, output: Output, args: &Delete) -> Resul
             Ok(results) => {
                 for (topic, partition, result) in results {
                     let name = vec![json!(group), json!(topic), json!(partition)];
-                    match result {
-                        Ok(()) => report.add_row([name, vec![json!("deleted")]].concat()),
-                        Err(e) => report.add_api_error(name, &e),
-                    }
+                    report.add_result(name, result.map(|()| [json!("deleted")]));
                 }
             }
-            Err(ClientError::Api(e)) => report.add_api_error(vec![json!(group)], &e),
-            Err(e) => return Err(e.into()),
+            Err(e) => report.add_api_error(vec![json!(group)], &ApiError::from(&e)),
         }
     }
     report.print(output)

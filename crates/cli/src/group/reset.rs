@@ -1,11 +1,9 @@
 //! `chronik group reset`: resets the committed offsets of an inactive consumer group.
 
-use std::collections::BTreeMap;
-
-use chronik_admin::groups::{ResetTarget, active_state, compute_reset_offsets};
+use chronik_admin::offset_reset::{self, OffsetChange, ResetTarget, active_state};
 use chronik_client::Client;
 use clap::Args as ClapArgs;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::error::CliError;
 use crate::report::{Output, Report};
@@ -53,61 +51,39 @@ impl Reset {
             (None, Some(by)) => ResetTarget::Shift(by),
             (None, None) => return Err(CliError::Usage("pass either --to or --shift-by".into())),
         };
-        let mut report = Report::new(&["group", "topic", "partition", "old_offset", "new_offset", "result"]);
         if let Some(state) = active_state(client, &self.group).await? {
             return Err(CliError::Failed(format!(
                 "cannot reset the offsets of group {} in state {state}: its members must leave first",
                 self.group
             )));
         }
-        let committed = client.committed_offsets(&self.group, None).await?;
-        let old_offsets: BTreeMap<(String, i32), i64> =
-            committed.into_iter().map(|c| ((c.topic, c.partition), c.offset)).collect();
-        let partitions = match self.topics.is_empty() {
-            true => old_offsets.keys().cloned().collect(),
-            false => {
-                let (partitions, missing) = resolve_partitions(client, &self.topics).await?;
-                for (topic, e) in &missing {
-                    report.add_api_error(vec![json!(self.group), json!(topic)], e);
-                }
-                partitions
+        let mut selected = None;
+        if !self.topics.is_empty() {
+            let (partitions, missing) = resolve_partitions(client, &self.topics).await?;
+            if let Some((topic, e)) = missing.first() {
+                return Err(CliError::Failed(format!("no offset was reset: topic {topic}: {e}")));
             }
-        };
-        if partitions.is_empty() && report.is_empty() {
+            selected = Some(partitions);
+        }
+        let mut plan = offset_reset::plan(client, &self.group, selected, |_| target).await?;
+        if plan.is_empty() {
             return Err(CliError::Failed(format!(
                 "group {} has no committed offsets: select the topics to reset with --topic",
                 self.group
             )));
         }
-        let mut target_offsets = Vec::new();
-        for (topic, partition, offset) in compute_reset_offsets(client, &self.group, &partitions, target).await? {
-            match offset {
-                Ok(offset) => target_offsets.push((topic, partition, offset)),
-                Err(e) => report.add_api_error(vec![json!(self.group), json!(topic), json!(partition)], &e),
-            }
+
+        let mut report = Report::new(&["group", "topic", "partition", "old_offset", "new_offset", "result"]);
+        if plan.iter().any(|change| change.new_offset.is_err()) {
+            plan.retain(|change| change.new_offset.is_err());
+            eprintln!("chronik: no offset was reset; to reset only some partitions, pass --topic TOPIC:PARTITION");
+        } else if !self.dry_run {
+            offset_reset::apply(client, &self.group, &mut plan).await?;
         }
-        let row = |topic: &str, partition: i32, result: &str| {
-            let key = (topic.to_owned(), partition);
-            let old_offset =
-                old_offsets.get(&key).filter(|offset| **offset >= 0).map_or(Value::Null, |offset| json!(offset));
-            let new =
-                target_offsets.iter().find(|(t, p, _)| *t == key.0 && *p == partition).map(|(_, _, offset)| offset);
-            vec![json!(self.group), json!(topic), json!(partition), old_offset, json!(new), json!(result)]
-        };
-        if self.dry_run {
-            for (topic, partition, _) in &target_offsets {
-                report.add_row(row(topic, *partition, "would be reset"));
-            }
-            return report.print(output);
-        }
-        if !target_offsets.is_empty() {
-            let results = client.commit_offsets(&self.group, -1, "", &target_offsets).await?;
-            for (topic, partition, result) in results {
-                match result {
-                    Ok(()) => report.add_row(row(&topic, partition, "reset")),
-                    Err(e) => report.add_api_error(vec![json!(self.group), json!(topic), json!(partition)], &e),
-                }
-            }
+        let status = if self.dry_run { "would be reset" } else { "reset" };
+        for OffsetChange { topic, partition, old_offset, new_offset } in plan {
+            let cells = new_offset.map(|offset| [json!(old_offset), json!(offset), json!(status)]);
+            report.add_result(vec![json!(self.group), json!(topic), json!(partition)], cells);
         }
         report.print(output)
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_client::{Client, ClientError};
+use chronik_client::Client;
 use chronik_security::Principal;
 use chronik_security::acl::{
     AccessControlEntry, AclBinding, AclBindingFilter, CLUSTER_NAME, Operation, PatternType, PermissionType,
@@ -128,7 +128,7 @@ async fn add(client: &mut Client, args: &Args, requested: AclsByPattern) -> Resu
         print_line(&format!("Adding ACLs for resource `{}`: \n {}", pattern_text(&pattern), entry_lines(&entries)))?;
         let acls: Vec<_> = entries.into_iter().map(|entry| AclBinding { pattern: pattern.clone(), entry }).collect();
         for result in client.create_acls(&acls).await? {
-            result.map_err(ClientError::from)?;
+            result?;
         }
     }
     Ok(())

@@ -6,18 +6,15 @@ mod scram;
 
 use std::path::PathBuf;
 
-use chronik_client::{
-    ApiError, Client, ClientError, ConfigChange, ConfigEntry, Resource, ResourceType, config_source_name,
-};
-use chronik_config::parse_properties;
+use chronik_client::{ApiError, Client, ConfigChange, ConfigEntry, Resource, ResourceType, config_source_name};
 use chronik_protocol::error::ErrorCode;
 use clap::Args as ClapArgs;
 
 use self::entity::{Entity, EntityArgs};
 use super::{ConnectionArgs, errors};
 use crate::error::CliError;
-use crate::input::read_text;
 use crate::report::print_line;
+use crate::settings::load_file;
 
 #[derive(Debug, ClapArgs)]
 #[command(group(clap::ArgGroup::new("action").required(true)))]
@@ -165,8 +162,7 @@ struct ConfigEdits {
 fn parse_edits(args: &Args) -> Result<ConfigEdits, CliError> {
     let mut added = args.add_config.as_deref().map(parse_configs).transpose()?.unwrap_or_default();
     if let Some(path) = &args.add_config_file {
-        let entries = parse_properties(&read_text(path)?).map_err(|e| CliError::Failed(e.to_string()))?;
-        added.extend(entries.into_iter().map(|entry| (entry.key, entry.value)));
+        added.extend(load_file(path)?);
     }
     let deleted: Vec<String> =
         args.delete_config.iter().flat_map(|keys| keys.split(',')).map(|key| key.trim().to_owned()).collect();
@@ -184,14 +180,7 @@ async fn alter(client: &mut Client, args: &Args, kind: ResourceType, name: Strin
     if !deleted.is_empty() {
         let entries = crate::config::describe_existing(client, &resource, None).await?;
         let source_id = dynamic_source(&resource);
-        let unknown = |key: &&String| !entries.iter().any(|entry| entry.name == **key && entry.source == source_id);
-        let unknown: Vec<&str> = deleted.iter().filter(unknown).map(String::as_str).collect();
-        if !unknown.is_empty() {
-            let text = format!("Invalid config(s): {}", unknown.join(","));
-            return Err(
-                ClientError::from(ApiError { code: ErrorCode::InvalidConfig.code(), message: Some(text) }).into()
-            );
-        }
+        check_deletable(&deleted, |key| entries.iter().any(|entry| entry.name == key && entry.source == source_id))?;
     }
     let sets = added.into_iter().map(|(key, value)| ConfigChange::Set(key, value));
     let changes: Vec<ConfigChange> = sets.chain(deleted.into_iter().map(ConfigChange::Delete)).collect();
@@ -201,6 +190,15 @@ async fn alter(client: &mut Client, args: &Args, kind: ResourceType, name: Strin
     match resource.name.as_str() {
         "" => print_line(&format!("Completed updating default config for {noun}s in the cluster.")),
         name => print_line(&format!("Completed updating config for {noun} {name}.")),
+    }
+}
+
+/// Fails unless all of the `keys` to delete are set.
+fn check_deletable(keys: &[String], is_set: impl Fn(&str) -> bool) -> Result<(), ApiError> {
+    let unknown: Vec<&str> = keys.iter().map(String::as_str).filter(|key| !is_set(key)).collect();
+    match unknown.is_empty() {
+        true => Ok(()),
+        false => Err(ApiError::new(ErrorCode::InvalidConfig, format!("Invalid config(s): {}", unknown.join(",")))),
     }
 }
 

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{ConnectionArgs, errors};
 use crate::error::CliError;
 use crate::input::read_text;
-use crate::report::print_line;
+use crate::report::{check_failures, print_line};
 
 #[derive(Debug, ClapArgs)]
 pub struct Args {
@@ -38,7 +38,7 @@ pub async fn run(args: Args) -> Result<(), CliError> {
             }
         }
     }
-    if failed > 0 { Err(CliError::ItemsFailed(failed)) } else { Ok(()) }
+    check_failures(failed)
 }
 
 fn parse_offsets(text: &str) -> Result<Vec<(String, i32, i64)>, CliError> {

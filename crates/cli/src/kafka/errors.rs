@@ -44,7 +44,6 @@ fn class(error: &ApiError) -> String {
         Some(ErrorCode::InvalidConfig) => "InvalidConfigurationException".into(),
         Some(ErrorCode::NonEmptyGroup) => "GroupNotEmptyException".into(),
         Some(ErrorCode::RequestTimedOut) => "TimeoutException".into(),
-        Some(ErrorCode::GroupSubscribedToTopic) => "GroupSubscribedToTopicException".into(),
         Some(ErrorCode::InvalidTopicException) => "InvalidTopicException".into(),
         Some(ErrorCode::KafkaStorageError) => "KafkaStorageException".into(),
         Some(ErrorCode::ClusterAuthorizationFailed) => "ClusterAuthorizationException".into(),
@@ -58,9 +57,9 @@ fn class(error: &ApiError) -> String {
     }
 }
 
-fn capitalize(word: &str) -> String {
+pub fn capitalize(word: &str) -> String {
     let mut chars = word.chars();
-    chars.next().map(|first| first.to_string() + &chars.as_str().to_lowercase()).unwrap_or_default()
+    chars.next().map(|first| first.to_uppercase().to_string() + &chars.as_str().to_lowercase()).unwrap_or_default()
 }
 
 /// Returns the message for a command error, using the Java client's wording if it is a Kafka error code.

@@ -7,7 +7,7 @@ use regex::Regex;
 
 use super::{ConnectionArgs, errors, topic_filter};
 use crate::error::CliError;
-use crate::report::print_line;
+use crate::report::{check_failures, print_line};
 
 #[derive(Debug, ClapArgs)]
 pub struct Args {
@@ -128,7 +128,7 @@ pub async fn run(args: Args) -> Result<(), CliError> {
             }
         }
     }
-    if failed > 0 { Err(CliError::ItemsFailed(failed)) } else { Ok(()) }
+    check_failures(failed)
 }
 
 fn reason(error: &ApiError) -> String {

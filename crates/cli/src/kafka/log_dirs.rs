@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use chronik_admin::join;
 use chronik_client::{LogDir, ReplicaLog};
 use clap::Args as ClapArgs;
 use serde_json::{Value, json};
@@ -35,8 +36,8 @@ pub async fn run(args: Args) -> Result<(), CliError> {
     if !requested.is_subset(&running) {
         return Err(CliError::Failed(format!(
             "ERROR: The given brokers do not exist from --broker-list: {}. Current existent brokers: {}",
-            id_list(&(&requested - &running)),
-            id_list(&running)
+            join(requested.difference(&running), ","),
+            join(&running, ",")
         )));
     }
     let selected = if requested.is_empty() { running } else { requested };
@@ -48,16 +49,12 @@ pub async fn run(args: Args) -> Result<(), CliError> {
         let dirs: Vec<_> = dirs.iter().map(|dir| dir_json(dir, &topics)).collect();
         brokers.push(json!({ "broker": id, "logDirs": dirs }));
     }
-    print_line(&format!("Received log directory information from brokers {}", id_list(&selected)))?;
+    print_line(&format!("Received log directory information from brokers {}", join(&selected, ",")))?;
     print_line(&json!({ "brokers": brokers, "version": 1 }).to_string())
 }
 
 fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').filter(|item| !item.is_empty())
-}
-
-fn id_list(ids: &BTreeSet<i32>) -> String {
-    ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
 }
 
 /// Converts a log directory to JSON, with the keys in the order in which Kafka's tool prints them.

@@ -106,7 +106,7 @@ pub async fn run(args: Args) -> Result<(), CliError> {
         Some(ErrorCode::NotLeaderOrFollower) => CliError::Failed(no_controller(&error)),
         _ => CliError::Failed(errors::text_with_class(&error.into())),
     })?;
-    let leader = quorum.members.iter().find(|member| member.node_id == quorum.leader_id).ok_or_else(|| {
+    let leader = quorum.leader().ok_or_else(|| {
         CliError::Failed("the metadata quorum is electing a new leader; run the command again".into())
     })?;
     let now_ms = describe.human_readable.then(|| RealClock::default().wall_ms());

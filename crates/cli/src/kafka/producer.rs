@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use chronik_client::{Acks, ProducerOptions};
 use chronik_protocol::batch::Compression;
-use clap::Args as ClapArgs;
+use clap::{Args as ClapArgs, ValueEnum};
 
 use super::{ConnectionArgs, is_true, parse_property, reject_unsupported};
 use crate::error::CliError;
-use crate::produce::{HeaderDelimiters, LineFormat, LineProducer, parse_acks};
+use crate::produce::{Codec, HeaderDelimiters, LineFormat, LineProducer, parse_acks};
 use crate::settings::{self, Settings};
 
 #[derive(Debug, ClapArgs)]
@@ -26,7 +26,7 @@ pub struct Args {
     #[arg(long, value_parser = parse_acks, allow_negative_numbers = true)]
     request_required_acks: Option<Acks>,
     /// Use this line reader class. Only LineMessageReader is supported
-    #[arg(long, value_parser = parse_line_reader)]
+    #[arg(long, value_parser = ["org.apache.kafka.tools.LineMessageReader"], hide_possible_values = true)]
     line_reader: Option<String>,
     /// Read line reader properties from this file
     #[arg(long, value_name = "FILE")]
@@ -81,7 +81,6 @@ pub async fn run(args: Args) -> Result<(), CliError> {
     let mut options = producer_options(&settings)?;
     options.codec = args.compression_codec.unwrap_or(options.codec);
     options.acks = args.request_required_acks.unwrap_or(options.acks);
-    options.idempotent &= options.acks == Acks::All;
     let mut reader_settings = args.reader_config.as_deref().map(settings::load_file).transpose()?.unwrap_or_default();
     reader_settings.extend(args.reader_properties);
     let line_format = parse_line_format(&reader_settings).map_err(CliError::Failed)?;
@@ -92,22 +91,8 @@ pub async fn run(args: Args) -> Result<(), CliError> {
     LineProducer::new(&mut client, &args.topic, options, line_format).await?.send_all(tokio::io::stdin()).await
 }
 
-fn parse_line_reader(text: &str) -> Result<String, String> {
-    let is_supported = text == "org.apache.kafka.tools.LineMessageReader";
-    is_supported
-        .then(|| text.to_owned())
-        .ok_or_else(|| "only org.apache.kafka.tools.LineMessageReader is supported".into())
-}
-
 fn parse_codec(text: &str) -> Result<Compression, String> {
-    Ok(match text {
-        "none" => Compression::None,
-        "gzip" => Compression::Gzip,
-        "snappy" => Compression::Snappy,
-        "lz4" => Compression::Lz4,
-        "zstd" => Compression::Zstd,
-        other => return Err(format!("Unknown compression name: {other}")),
-    })
+    Codec::from_str(text, false).map(Compression::from).map_err(|_| format!("Unknown compression name: {text}"))
 }
 
 fn producer_options(settings: &Settings) -> Result<ProducerOptions, CliError> {

@@ -1,6 +1,8 @@
 //! The `kafka-topics` tool, which creates, lists, describes, alters and deletes topics.
 
-use chronik_client::{Client, Metadata, NewTopic, PartitionInfo, Resource, ResourceType, TopicInfo};
+use chronik_admin::join;
+use chronik_admin::replicas::Reassignments;
+use chronik_client::{Client, Metadata, NewTopic, PartitionInfo, Resource, TopicInfo};
 use chronik_protocol::error::ErrorCode;
 use chronik_storage::partition_metadata::encode_id;
 use clap::Args as ClapArgs;
@@ -9,9 +11,6 @@ use super::{ConnectionArgs, errors, topic_filter};
 use crate::common::parse_key_value;
 use crate::error::CliError;
 use crate::report::print_line;
-
-/// The DescribeConfigs source ID of a config that has its default value.
-const DEFAULT_CONFIG: i8 = 5;
 
 #[derive(Debug, ClapArgs)]
 #[command(group(clap::ArgGroup::new("action").required(true)))]
@@ -105,7 +104,10 @@ async fn execute(args: &Args) -> Result<(), CliError> {
     if args.create {
         return create(&mut client, args).await;
     }
-    let metadata = client.metadata(None, false).await?;
+    let (moving, metadata) = match args.describe {
+        true => Reassignments::with_metadata(&mut client).await?,
+        false => (Reassignments::default(), client.metadata(None, false).await?),
+    };
     let topics = matching_topics(&metadata, args)?;
     if args.list {
         return topics.iter().try_for_each(|topic| print_line(&topic.name));
@@ -116,21 +118,21 @@ async fn execute(args: &Args) -> Result<(), CliError> {
     }
     if args.describe {
         for topic in topics {
-            describe(&mut client, args, topic).await?;
+            describe(&mut client, args, topic, &moving).await?;
         }
         return Ok(());
     }
     let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
     if args.delete {
         for (_, result) in client.delete_topics(&names).await? {
-            result.map_err(chronik_client::ClientError::from)?;
+            result?;
         }
         return Ok(());
     }
     let count = args.partitions.ok_or_else(|| CliError::Failed("Missing required argument \"[partitions]\"".into()))?;
     let new_counts: Vec<(&str, i32)> = names.iter().map(|name| (*name, count)).collect();
     for (_, result) in client.create_partitions(&new_counts, false).await? {
-        result.map_err(chronik_client::ClientError::from)?;
+        result?;
     }
     Ok(())
 }
@@ -170,7 +172,7 @@ async fn create(client: &mut Client, args: &Args) -> Result<(), CliError> {
                 print_line(&format!("Created topic {name}."))?;
             }
             Err(e) if args.if_not_exists && e.is(ErrorCode::TopicAlreadyExists) => {}
-            Err(e) => return Err(chronik_client::ClientError::from(e).into()),
+            Err(e) => return Err(e.into()),
         }
     }
     Ok(())
@@ -185,13 +187,12 @@ fn parse_assignment(text: &str) -> Result<Vec<Vec<i32>>, CliError> {
     text.split(',').map(|partition| partition.split(':').map(id).collect()).collect()
 }
 
-async fn describe(client: &mut Client, args: &Args, topic: &TopicInfo) -> Result<(), CliError> {
-    let resource = Resource { kind: ResourceType::Topic, name: topic.name.clone() };
-    let configs = client.describe_configs(&resource, None).await?;
+async fn describe(client: &mut Client, args: &Args, topic: &TopicInfo, moving: &Reassignments) -> Result<(), CliError> {
+    let configs = client.describe_configs(&Resource::topic(&topic.name), None).await?;
     let min_isr = configs.iter().find(|c| c.name == "min.insync.replicas").and_then(|c| c.value.as_ref()?.parse().ok());
     let overrides: Vec<String> = configs
         .iter()
-        .filter(|c| c.source != DEFAULT_CONFIG)
+        .filter(|c| !c.is_default())
         .map(|c| format!("{}={}", c.name, c.value.as_deref().unwrap_or_default()))
         .collect();
     let partition_filters = [
@@ -201,11 +202,11 @@ async fn describe(client: &mut Client, args: &Args, topic: &TopicInfo) -> Result
         args.at_min_isr_partitions,
     ];
     let is_filtered = partition_filters.contains(&true);
-    if args.topics_with_overrides && !configs.iter().any(|c| c.source == crate::topic::DYNAMIC_TOPIC_CONFIG) {
+    if args.topics_with_overrides && !configs.iter().any(|c| c.is_topic_override()) {
         return Ok(());
     }
     if !is_filtered {
-        let factor = topic.partitions.first().map_or(0, |p| p.replicas.len());
+        let factor = moving.replication_factor(topic);
         let id = encode_id(topic.id);
         let count = topic.partitions.len();
         print_line(&format!(
@@ -220,7 +221,7 @@ async fn describe(client: &mut Client, args: &Args, topic: &TopicInfo) -> Result
     let min_isr: usize = min_isr.unwrap_or(1);
     let is_selected = |p: &&PartitionInfo| {
         !is_filtered
-            || (args.under_replicated_partitions && p.isr.len() < p.replicas.len())
+            || (args.under_replicated_partitions && moving.counts(&topic.name, p).is_under_replicated())
             || (args.unavailable_partitions && p.leader < 0)
             || (args.under_min_isr_partitions && p.isr.len() < min_isr)
             || (args.at_min_isr_partitions && p.isr.len() == min_isr)
@@ -232,11 +233,10 @@ async fn describe(client: &mut Client, args: &Args, topic: &TopicInfo) -> Result
 }
 
 fn partition_line(topic: &str, p: &PartitionInfo) -> String {
-    let ids = |ids: &[i32]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let leader = if p.leader < 0 { "none".to_owned() } else { p.leader.to_string() };
     let index = p.index;
-    let replicas = ids(&p.replicas);
-    let isr = ids(&p.isr);
+    let replicas = join(&p.replicas, ",");
+    let isr = join(&p.isr, ",");
     format!(
         "\tTopic: {topic}\tPartition: {index}\tLeader: {leader}\tReplicas: {replicas}\tIsr: {isr}\tElr: \
          \tLastKnownElr: "

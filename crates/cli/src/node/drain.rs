@@ -7,9 +7,10 @@ use std::time::Duration;
 use chronik_admin::assignment::{Assignment, controller_metadata};
 use chronik_admin::fenced::{CHECK_FENCED_NODE, running_but_fenced};
 use chronik_admin::join;
-use chronik_admin::replicas::{DRAIN_CONFIG, broker_resource, is_drained, partitions};
+use chronik_admin::replicas::{DRAIN_CONFIG, is_drained, partitions};
 use chronik_client::{
-    Client, ClientError, ConfigChange, ElectionType, Metadata, NodeInfo, PartitionInfo, Reassignment, TopicPartition,
+    Client, ClientError, ConfigChange, ElectionType, Metadata, NodeInfo, PartitionInfo, Reassignment, Rejected,
+    Resource, TopicPartition,
 };
 use chronik_metadata::balance::drain;
 use chronik_protocol::error::ErrorCode;
@@ -22,7 +23,7 @@ use super::partition_cells;
 use crate::common::parse_duration;
 use crate::error::CliError;
 use crate::reassignment::throttle::ThrottleArg;
-use crate::reassignment::{CopyProgress, POLL_INTERVAL, Rejected, cancel, is_not_reassigning, start, without};
+use crate::reassignment::{CopyProgress, POLL_INTERVAL, cancel, is_not_reassigning, start, without};
 use crate::report::{Output, Report};
 
 #[derive(Debug, Args)]
@@ -93,7 +94,7 @@ impl Drain {
         // An offline node that only loses its replicas is not marked, so that a new node can take over its ID.
         let is_marked = |node: &NodeInfo| !node.is_fenced || fenced.contains(&node.id) || self.keep_replicas;
         for node in nodes.iter().filter(|node| is_marked(node) || self.undo) {
-            client.alter_configs(&broker_resource(node.id), &change, false).await?;
+            client.alter_configs(&Resource::broker(node.id), &change, false).await?;
         }
         let mut report = Report::new(&["node", "topic", "partition", "result"]);
         if self.undo {

@@ -3,27 +3,19 @@
 mod drain;
 mod safe_to_stop;
 
-use chronik_admin::replicas::{partitions, reports_drained};
-use chronik_client::{Client, ClientError, Quorum};
+use chronik_admin::replicas::reports_drained;
+use chronik_client::{Client, Quorum};
 use chronik_protocol::error::ErrorCode;
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
 
-use crate::cluster::{known_log_end, no_controller};
-use crate::common::CommonArgs;
+use crate::cluster::{known_log_end, load_cells, no_controller};
+use crate::common::Subcommands;
 use crate::error::CliError;
 use crate::report::{Output, Report};
 
-#[derive(Debug, ClapArgs)]
-pub struct Args {
-    #[command(flatten)]
-    pub common: CommonArgs,
-    #[command(subcommand)]
-    command: Command,
-}
-
 #[derive(Debug, Subcommand)]
-enum Command {
+pub enum Command {
     /// List nodes with their quorum role, state, and leader and replica counts
     List,
     /// Check that the metadata quorum and all partitions stay available if a node stops. Exits with 1 and lists the
@@ -37,13 +29,13 @@ enum Command {
 }
 
 #[derive(Debug, ClapArgs)]
-struct Remove {
+pub struct Remove {
     /// IDs of the nodes to remove
     #[arg(required = true, value_name = "NODE")]
     ids: Vec<i32>,
 }
 
-pub async fn run(args: Args) -> Result<(), CliError> {
+pub async fn run(args: Subcommands<Command>) -> Result<(), CliError> {
     let mut client = args.common.client()?;
     match args.command {
         Command::List => list(&mut client, args.common.output).await,
@@ -76,6 +68,7 @@ async fn list(client: &mut Client, output: Output) -> Result<(), CliError> {
         };
         let first_listener = || quorum.listeners.get(&id)?.first().map(|(_, address)| address);
         let address = node.map(|node| &node.address).or_else(first_listener);
+        let [leads, replicas] = load_cells(&metadata, id);
         report.add_row(vec![
             json!(id),
             json!(address.map(|address| &address.host)),
@@ -86,8 +79,8 @@ async fn list(client: &mut Client, output: Output) -> Result<(), CliError> {
             json!(state),
             json!(member.and_then(known_log_end)),
             json!(member.and_then(|member| known_log_end(member).and(quorum.lag(member)))),
-            json!(partitions(&metadata).filter(|(_, partition)| partition.leader == id).count()),
-            json!(partitions(&metadata).filter(|(_, partition)| partition.replicas.contains(&id)).count()),
+            leads,
+            replicas,
         ]);
     }
     report.print(output)
@@ -97,22 +90,18 @@ async fn list(client: &mut Client, output: Output) -> Result<(), CliError> {
 async fn quorum(client: &mut Client) -> Result<Quorum, CliError> {
     // This discovers the other brokers, in case the bootstrap server is isolated.
     client.metadata(Some(&[]), false).await?;
-    client.quorum().await.map_err(|error| match &error {
-        ClientError::Api(e) if e.code == ErrorCode::NotLeaderOrFollower.code() => {
-            CliError::Failed(no_controller(&error))
-        }
+    client.quorum().await.map_err(|error| match error.code() {
+        Some(ErrorCode::NotLeaderOrFollower) => CliError::Failed(no_controller(&error)),
         _ => error.into(),
     })
 }
 
 async fn run_remove(client: &mut Client, output: Output, args: &Remove) -> Result<(), CliError> {
+    // An unreachable cluster is one error, not one for each node.
+    client.any_broker().await?;
     let mut report = Report::new(&["node", "result"]);
     for id in &args.ids {
-        match client.unregister_broker(*id).await {
-            Ok(()) => report.add_row(vec![json!(id), json!("removed")]),
-            Err(ClientError::Api(e)) => report.add_api_error(vec![json!(id)], &e),
-            Err(e) => return Err(e.into()),
-        }
+        report.add_result(vec![json!(id)], client.unregister_broker(*id).await.map(|()| [json!("removed")]));
     }
     report.print(output)
 }

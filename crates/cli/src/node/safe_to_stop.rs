@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_admin::NODE_QUERY_TIMEOUT;
-use chronik_admin::replicas::{log_sizes, stored_topics};
+use chronik_admin::health::min_insync_replicas;
+use chronik_admin::replicas::{Reassignments, stored_topics};
 use chronik_client::{Client, QuorumMember};
 use chronik_metadata::availability::{MAJORITY_LOST, MAX_SILENCE_MS, StopEffect, keeps_majority};
 use chronik_protocol::types::BrokerId;
@@ -14,7 +15,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::common::parse_duration;
 use crate::error::CliError;
-use crate::min_isr::min_insync_replicas;
 use crate::report::{Output, Report, print_line};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -69,11 +69,11 @@ impl SafeToStop {
             report.add_failure(vec![json!("__meta"), json!(0)], &format!("the cluster {MAJORITY_LOST}"));
         }
         let metadata = client.metadata(None, false).await?;
-        let moving = client.reassignments().await?;
+        let moving = Reassignments::from(client.reassignments().await?);
         // Metadata omits the topics that the user may not describe, but DescribeLogDirs does not.
         let visible: BTreeSet<_> = metadata.valid_topics().map(|topic| &topic.name).collect();
-        let stored = timeout(NODE_QUERY_TIMEOUT, log_sizes(client, self.id)).await.unwrap_or_default();
-        if stored.keys().any(|(topic, _)| !visible.contains(topic)) {
+        let dirs = timeout(NODE_QUERY_TIMEOUT, client.log_dirs(self.id, None)).await.ok().and_then(Result::ok);
+        if dirs.iter().flatten().flat_map(|dir| &dir.replicas).any(|log| !visible.contains(&log.topic)) {
             let reason = "cannot check all topics on the node; this command needs Describe permission on every topic";
             return Err(CliError::Failed(reason.to_owned()));
         }
@@ -84,9 +84,7 @@ impl SafeToStop {
             }
             let min_isr = min_insync_replicas(client, &topic.name).await?;
             for partition in partitions {
-                let reassignment = moving.iter().find(|r| r.topic == topic.name && r.partition == partition.index);
-                let adding = reassignment.map_or(0, |reassignment| reassignment.adding.len());
-                let replication_factor = partition.replicas.len().saturating_sub(adding);
+                let replication_factor = moving.counts(&topic.name, partition).replication_factor();
                 let in_sync = partition.isr.iter().filter(|id| **id == self.id || !silent.contains(*id)).count();
                 if let Some(effect) = StopEffect::of(in_sync, replication_factor, min_isr) {
                     let cells = vec![json!(topic.name), json!(partition.index)];

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::cluster::no_controller;
 use crate::error::CliError;
 use crate::report::{Output, Report, print_line};
-use crate::topic::resolve_partitions;
+use crate::topic::select_partitions;
 
 /// The time for which the command retries elections, and then waits for the metadata to list the new leaders.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,9 +44,7 @@ impl Elect {
         let mut report = Report::new(&["topic", "partition", "old_leader", "new_leader", "result"]);
         let mut selected = None;
         if !self.partitions.is_empty() {
-            let (resolved, missing) = resolve_partitions(client, &self.partitions).await?;
-            missing.iter().for_each(|(topic, e)| report.add_api_error(vec![json!(topic)], e));
-            selected = Some(resolved);
+            selected = Some(select_partitions(client, &self.partitions, &mut report).await?);
         }
         let before = current_state(client).await?;
         let is_preview = self.dry_run || (self.unclean && !self.yes);
@@ -62,22 +60,20 @@ impl Elect {
             }
         };
         for (tp, result) in &results {
-            let name = vec![json!(tp.0), json!(tp.1)];
             let old_leader = leader(before.get(tp));
             let cells = match result {
                 Ok(()) if is_preview => {
                     // The controller chooses the leader of an unclean election by comparing the replicas' logs.
                     let preferred = before.get(tp).and_then(|p| p.replicas.first()).filter(|_| !self.unclean);
-                    [old_leader, json!(preferred), json!("would be elected")]
+                    Ok([old_leader, json!(preferred), json!("would be elected")])
                 }
-                Ok(()) => [old_leader, leader(after.get(tp).filter(|p| !self.is_needed(p))), json!("elected")],
-                Err(e) if e.is(ErrorCode::ElectionNotNeeded) => [old_leader.clone(), old_leader, json!("not needed")],
-                Err(e) => {
-                    report.add_api_error(name, e);
-                    continue;
+                Ok(()) => Ok([old_leader, leader(after.get(tp).filter(|p| !self.is_needed(p))), json!("elected")]),
+                Err(e) if e.is(ErrorCode::ElectionNotNeeded) => {
+                    Ok([old_leader.clone(), old_leader, json!("not needed")])
                 }
+                Err(e) => Err(e.clone()),
             };
-            report.add_row(name.into_iter().chain(cells).collect());
+            report.add_result(vec![json!(tp.0), json!(tp.1)], cells);
         }
         if is_preview && !self.dry_run && results.values().any(Result::is_ok) {
             let reason = "no leader was elected: an unclean election permanently loses the records that the new leader \

@@ -3,21 +3,13 @@
 pub mod elect;
 mod reassign;
 
-use clap::{Args as ClapArgs, Subcommand};
+use clap::Subcommand;
 
-use crate::common::CommonArgs;
+use crate::common::Subcommands;
 use crate::error::CliError;
 
-#[derive(Debug, ClapArgs)]
-pub struct Args {
-    #[command(flatten)]
-    pub common: CommonArgs,
-    #[command(subcommand)]
-    command: Command,
-}
-
 #[derive(Debug, Subcommand)]
-enum Command {
+pub enum Command {
     /// Move leadership to the preferred replicas, or elect a leader for partitions that have none
     Elect(elect::Elect),
     /// Move the replicas of partitions to the given nodes
@@ -28,7 +20,7 @@ enum Command {
     Cancel(reassign::Cancel),
 }
 
-pub async fn run(args: Args) -> Result<(), CliError> {
+pub async fn run(args: Subcommands<Command>) -> Result<(), CliError> {
     let client = &mut args.common.client()?;
     let output = args.common.output;
     match args.command {

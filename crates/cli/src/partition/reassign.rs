@@ -1,10 +1,10 @@
 //! `chronik partition reassign|reassignments|cancel`: starts, lists and cancels reassignments to explicit replicas.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_admin::assignment::{bytes_to_copy, controller_metadata};
-use chronik_client::{Client, Reassignment, TopicPartition};
+use chronik_client::{Client, Reassignment};
 use chronik_protocol::error::ErrorCode;
 use clap::Args;
 use serde_json::{Value, json};
@@ -14,7 +14,7 @@ use crate::error::CliError;
 use crate::reassignment::throttle::{self, ThrottleArg};
 use crate::reassignment::{StartArgs, cancel, is_not_reassigning, wait, without};
 use crate::report::{Output, Report};
-use crate::topic::resolve_partitions;
+use crate::topic::select_partitions;
 
 #[derive(Debug, Args)]
 pub struct Reassign {
@@ -55,15 +55,14 @@ impl Reassign {
             return Err(CliError::Usage(format!("--replicas lists node {id} more than once")));
         }
         let mut report = Report::new(&["topic", "partition", "replicas", "target", "result"]);
-        let selected = select(client, &self.partitions, &mut report).await?;
+        let selected = select_partitions(client, &self.partitions, &mut report).await?;
         let metadata = controller_metadata(client).await?;
         let running: Vec<_> = metadata.brokers.iter().map(|broker| broker.id).collect();
-        let topics: BTreeMap<_, _> = metadata.valid_topics().map(|topic| (&topic.name, topic)).collect();
         let mut targets = Vec::new();
         let mut rows = Vec::new();
         for (topic, index) in selected {
             let name = vec![json!(topic), json!(index)];
-            let partitions = topics.get(&topic).map_or(&[][..], |topic| &topic.partitions);
+            let partitions = metadata.topic(&topic).map_or(&[][..], |topic| &topic.partitions);
             let Ok(position) = partitions.binary_search_by_key(&index, |partition| partition.index) else {
                 report.add_api_error(name, &ErrorCode::UnknownTopicOrPartition.into());
                 continue;
@@ -101,15 +100,10 @@ impl List {
         let mut report = Report::new(&["topic", "partition", "target", "adding", "removing", "bytes_left"]);
         for (moving, bytes) in moving.iter().zip(bytes_to_copy(client, &moving).await?) {
             let ids = |ids: &[i32]| if ids.is_empty() && output == Output::Table { Value::Null } else { json!(ids) };
-            let lists = [&moving.target(), &moving.adding, &moving.removing].map(|list| ids(list));
-            report.add_row(
-                [
-                    &[json!(moving.topic), json!(moving.partition)],
-                    &lists[..],
-                    &[json!(bytes.map(|bytes| bytes.remaining))],
-                ]
-                .concat(),
-            );
+            let mut cells = vec![json!(moving.topic), json!(moving.partition)];
+            cells.extend([&moving.target(), &moving.adding, &moving.removing].map(|list| ids(list)));
+            cells.push(json!(bytes.map(|bytes| bytes.remaining)));
+            report.add_row(cells);
         }
         if self.wait.is_some() && !moving.is_empty() {
             let reason = format!("{} reassignments are still in progress", moving.len());
@@ -124,31 +118,18 @@ impl Cancel {
         let mut report = Report::new(&["topic", "partition", "result"]);
         let selected = match self.all {
             true => client.reassignments().await?.iter().map(Reassignment::key).collect(),
-            false => select(client, &self.partitions, &mut report).await?,
+            false => select_partitions(client, &self.partitions, &mut report).await?,
         };
         let rejected = cancel(client, &selected).await?;
         for key in &selected {
-            let name = vec![json!(key.0), json!(key.1)];
             let result = match rejected.get(key) {
-                None => "canceled",
-                Some(e) if is_not_reassigning(e) => "no reassignment in progress",
-                Some(e) => {
-                    report.add_api_error(name, e);
-                    continue;
-                }
+                None => Ok([json!("canceled")]),
+                Some(e) if is_not_reassigning(e) => Ok([json!("no reassignment in progress")]),
+                Some(e) => Err(e.clone()),
             };
-            report.add_row([name, vec![json!(result)]].concat());
+            report.add_result(vec![json!(key.0), json!(key.1)], result);
         }
         throttle::remove_if_idle(client).await?;
         report.print(output)
     }
-}
-
-/// Returns the distinct partitions that the arguments select, and adds the unknown topics to `report`.
-async fn select(client: &mut Client, names: &[String], report: &mut Report) -> Result<Vec<TopicPartition>, CliError> {
-    let (mut selected, failed) = resolve_partitions(client, names).await?;
-    failed.iter().for_each(|(topic, e)| report.add_api_error(vec![json!(topic)], e));
-    selected.sort();
-    selected.dedup();
-    Ok(selected)
 }

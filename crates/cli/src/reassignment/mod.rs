@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use chronik_admin::assignment::controller_metadata;
 use chronik_admin::replicas::partitions;
-use chronik_client::{ApiError, Client, ClientError, ReassignmentTarget, TopicPartition};
+use chronik_client::{ApiError, Client, ClientError, ReassignmentTarget, Rejected, TopicPartition};
 use chronik_protocol::error::ErrorCode;
 use clap::Args;
 use serde_json::{Value, json};
@@ -18,9 +18,6 @@ pub use self::progress::{CopyProgress, POLL_INTERVAL, wait};
 use self::throttle::ThrottleArg;
 use crate::common::parse_duration;
 use crate::report::Report;
-
-/// The partitions whose reassignment or cancellation the controller rejected.
-pub type Rejected = BTreeMap<TopicPartition, ApiError>;
 
 // The flags of a command that starts reassignments. A doc comment would replace the command's description.
 #[derive(Debug, Args)]
@@ -110,12 +107,11 @@ pub async fn start(
     targets: &[ReassignmentTarget],
     may_resize: bool,
 ) -> Result<Rejected, ClientError> {
-    let rejected = match client.reassign_with(targets, may_resize).await {
+    match client.reassign(targets, may_resize).await {
         // Older versions of Apache Kafka lack the check.
-        Err(ClientError::UnsupportedVersion { .. }) => client.reassign(targets).await?,
-        result => result?,
-    };
-    Ok(rejected.into_iter().map(|(topic, partition, e)| ((topic, partition), e)).collect())
+        Err(ClientError::UnsupportedVersion { .. }) => client.reassign(targets, true).await,
+        result => result,
+    }
 }
 
 /// Cancels reassignments. One that has completed in the meantime is rejected with NO_REASSIGNMENT_IN_PROGRESS.

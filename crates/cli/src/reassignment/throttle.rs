@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_admin::assignment::controller_metadata;
 use chronik_admin::join;
-use chronik_admin::replicas::{broker_resource, partitions, stored_topics};
+use chronik_admin::replicas::{partitions, stored_topics};
 use chronik_client::{Client, ClientError, ConfigChange, ReassignmentTarget, Resource, ResourceType};
 use chronik_protocol::StrBytes;
 use chronik_protocol::messages::DescribeConfigsRequest;
@@ -81,11 +81,11 @@ pub async fn set(client: &mut Client, rate: i64, targets: &[ReassignmentTarget])
     for (topic, lists) in topics {
         let change = |(key, list): (&str, Vec<String>)| ConfigChange::Set(key.to_owned(), join(list, ","));
         let changes: Vec<_> = REPLICA_LISTS.into_iter().zip(lists).map(change).collect();
-        client.alter_configs(&topic_resource(topic), &changes, false).await?;
+        client.alter_configs(&Resource::topic(topic), &changes, false).await?;
     }
     let changes = RATES.map(|key| ConfigChange::Set(key.to_owned(), rate.to_string()));
     for broker in metadata.brokers.iter().filter(|broker| nodes.contains(&broker.id)) {
-        client.alter_configs(&broker_resource(broker.id), &changes, false).await?;
+        client.alter_configs(&Resource::broker(broker.id), &changes, false).await?;
     }
     Ok(())
 }
@@ -94,7 +94,7 @@ pub async fn set(client: &mut Client, rate: i64, targets: &[ReassignmentTarget])
 pub async fn clear_nodes(client: &mut Client) -> Result<(), ClientError> {
     let changes = [RATES[0], RATES[1], LOG_DIR_RATE].map(|key| ConfigChange::Delete(key.to_owned()));
     for node in client.nodes().await? {
-        match client.alter_configs(&broker_resource(node.id), &changes, false).await {
+        match client.alter_configs(&Resource::broker(node.id), &changes, false).await {
             // Apache Kafka cannot change the configs of an offline broker.
             Err(_) if node.is_fenced => {}
             result => result?,
@@ -106,7 +106,7 @@ pub async fn clear_nodes(client: &mut Client) -> Result<(), ClientError> {
 /// Removes the lists of throttled replicas from a topic.
 pub async fn clear_topic(client: &mut Client, topic: &str) -> Result<(), ClientError> {
     let changes = REPLICA_LISTS.map(|key| ConfigChange::Delete(key.to_owned()));
-    client.alter_configs(&topic_resource(topic), &changes, false).await
+    client.alter_configs(&Resource::topic(topic), &changes, false).await
 }
 
 /// Removes the throttle of earlier reassignments, because it would slow down replicas that catch up after an outage.
@@ -146,8 +146,4 @@ async fn throttled_topics(client: &mut Client) -> Result<Vec<String>, ClientErro
         }
     }
     Ok(throttled)
-}
-
-fn topic_resource(topic: &str) -> Resource {
-    Resource { kind: ResourceType::Topic, name: topic.to_owned() }
 }

@@ -4,7 +4,7 @@
 mod dump;
 pub mod files;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
@@ -102,10 +102,7 @@ fn run_info(args: &Info, output: Output) -> Result<(), CliError> {
     let stopped = if dir.clean { "stopped cleanly" } else { "in use by a running broker, or not stopped cleanly" };
     match output {
         Output::Json => {
-            let mut properties = Map::new();
-            for (key, value) in &dir.properties {
-                properties.insert(key.clone(), json!(value));
-            }
+            let properties: Map<_, _> = dir.properties.iter().map(|(key, value)| (key.clone(), json!(value))).collect();
             let clean = dir.clean;
             print_json(&json!({
                 "dir": dir.path.display().to_string(), "properties": properties, "clean": clean, "bytes": bytes,
@@ -131,7 +128,7 @@ fn run_info(args: &Info, output: Output) -> Result<(), CliError> {
 }
 
 fn read_checkpoint(dir: &Path, file: &str) -> Result<Offsets, CliError> {
-    checkpoint::read_offsets(&RealDisk, &dir.join(file)).map_err(|e| CliError::Failed(e.to_string()))
+    checkpoint::inspect_offsets(&RealDisk, &dir.join(file)).map_err(|e| CliError::Failed(e.to_string()))
 }
 
 fn run_check(args: &Check, output: Output) -> Result<(), CliError> {
@@ -141,16 +138,16 @@ fn run_check(args: &Check, output: Output) -> Result<(), CliError> {
     let mut report = Report::new(&["topic", "partition", "batches", "records", "end_offset", "finding"]);
     let progress = Progress::until_done("bytes checked");
     let name = |p: &PartitionDir| format!("{}-{}", p.topic, p.partition);
-    let mut unknown: BTreeMap<&str, ()> = args.partitions.iter().map(|p| (p.as_str(), ())).collect();
+    let mut unknown: BTreeSet<&String> = args.partitions.iter().collect();
     for p in &dir.partitions {
-        if !args.partitions.is_empty() && unknown.remove(name(p).as_str()).is_none() {
+        if !args.partitions.is_empty() && !unknown.remove(&name(p)) {
             continue;
         }
         let key = (p.topic.clone(), PartitionId(p.partition));
         let recovery_point = recovery_points.get(&key).copied().unwrap_or(Offset(0));
         check_partition(&dir, p, start_offsets.get(&key).copied(), recovery_point, &progress, &mut report)?;
     }
-    for name in unknown.keys() {
+    for name in unknown {
         report.add_failure(vec![json!(name)], "the partition does not exist in this data directory");
     }
     drop(progress);
@@ -188,7 +185,7 @@ fn check_partition(
             return Ok(());
         }
         for batch in BatchReader::open(segment)? {
-            let problem = match batch {
+            let (position, reason) = match batch {
                 Ok(batch) => {
                     let body = &batch.bytes[HEADER_LEN..];
                     progress.add(batch.bytes.len() as u64);
@@ -206,12 +203,8 @@ fn check_partition(
                 }
                 Err(invalid) => (invalid.position, invalid.reason),
             };
-            let location = format!(
-                "invalid record batch in segment {} at byte {}: {}",
-                segment.path.display(),
-                problem.0,
-                problem.1
-            );
+            let location =
+                format!("invalid record batch in segment {} at byte {position}: {reason}", segment.path.display());
             // After an unclean shutdown, invalid data in the last segment beyond the recovery point may be a torn
             // write. Log recovery handles it at the next startup, so it is corruption only if valid batches follow it,
             // which `check_files` determines.

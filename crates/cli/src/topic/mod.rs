@@ -7,38 +7,28 @@ mod sizes;
 
 use std::collections::BTreeMap;
 
-use chronik_admin::NODE_QUERY_TIMEOUT;
+use chronik_admin::replicas::Reassignments;
 use chronik_client::{
-    ApiError, Client, ClientError, ConfigChange, Metadata, NewTopic, Reassignment, Resource, ResourceType, TopicInfo,
+    ApiError, Client, ClientError, ConfigChange, Metadata, NewTopic, PartitionInfo, Reassignment, Resource, TopicInfo,
+    TopicPartition, TopicResult,
 };
 use chronik_protocol::error::ErrorCode;
 use chronik_storage::partition_metadata::encode_id;
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Map, Value, json};
-use tokio::time::timeout;
 
 use self::sizes::ReplicaSizes;
-use crate::common::{CommonArgs, parse_key_value};
+use crate::common::{Subcommands, parse_key_value};
 use crate::error::CliError;
 use crate::report::{Output, Report, format_size, print_json, print_line};
 
-/// The DescribeConfigs source ID of a config that is set on the topic itself.
-pub const DYNAMIC_TOPIC_CONFIG: i8 = 1;
 /// A Chronik-specific config key for CreateTopics. It restores a topic whose partition data is still on disk but which
 /// is missing from the cluster metadata. Its value is the ID of the topic to restore, and may be empty if only one such
 /// topic has the requested name.
 const STRAY_TOPIC_ID: &str = "stray.topic.id";
 
-#[derive(Debug, ClapArgs)]
-pub struct Args {
-    #[command(flatten)]
-    pub common: CommonArgs,
-    #[command(subcommand)]
-    command: Command,
-}
-
 #[derive(Debug, Subcommand)]
-enum Command {
+pub enum Command {
     /// Create topics
     Create(Create),
     /// Restore topics that are missing from the cluster metadata, using the partition data left on disk (stray
@@ -59,7 +49,7 @@ enum Command {
 }
 
 #[derive(Debug, ClapArgs)]
-struct Create {
+pub struct Create {
     /// Topics to create
     #[arg(required = true, value_name = "TOPIC")]
     names: Vec<String>,
@@ -82,7 +72,7 @@ struct Create {
 }
 
 #[derive(Debug, ClapArgs)]
-struct Restore {
+pub struct Restore {
     /// Topics to restore
     #[arg(required = true, value_name = "TOPIC")]
     names: Vec<String>,
@@ -99,21 +89,21 @@ struct Restore {
 }
 
 #[derive(Debug, ClapArgs)]
-struct List {
+pub struct List {
     /// Include internal topics
     #[arg(long)]
     internal: bool,
 }
 
 #[derive(Debug, ClapArgs)]
-struct Describe {
+pub struct Describe {
     /// Topics to describe [default: all non-internal topics]
     #[arg(value_name = "TOPIC")]
     names: Vec<String>,
 }
 
 #[derive(Debug, ClapArgs)]
-struct Alter {
+pub struct Alter {
     /// Topics to alter
     #[arg(required_unless_present = "all", value_name = "TOPIC")]
     names: Vec<String>,
@@ -139,7 +129,7 @@ struct Alter {
 }
 
 #[derive(Debug, ClapArgs)]
-struct Delete {
+pub struct Delete {
     /// Topics to delete
     #[arg(required = true, value_name = "TOPIC")]
     names: Vec<String>,
@@ -148,7 +138,7 @@ struct Delete {
     if_exists: bool,
 }
 
-pub async fn run(args: Args) -> Result<(), CliError> {
+pub async fn run(args: Subcommands<Command>) -> Result<(), CliError> {
     let mut client = args.common.client()?;
     let output = args.common.output;
     match args.command {
@@ -187,21 +177,20 @@ async fn run_create(client: &mut Client, output: Output, args: Create, status: &
     let results = client.create_topics(&topics, args.dry_run).await?;
     if !args.dry_run {
         let created = results.iter().filter(|(_, result)| result.is_ok()).map(|(name, _)| name.as_str());
-        client.wait_for_leaders(&created.collect::<Vec<_>>()).await?;
+        // The topics exist even if the wait fails, so a retry would not succeed.
+        let _ = client.wait_for_leaders(&created.collect::<Vec<_>>()).await;
     }
     for (name, result) in results {
-        match result {
-            Ok((partitions, factor)) => report.add_row(vec![
-                json!(name),
-                non_negative_or_null(partitions),
-                non_negative_or_null(factor.into()),
-                json!(status),
-            ]),
-            Err(e) if args.if_not_exists && e.is(ErrorCode::TopicAlreadyExists) => {
-                report.add_row(vec![json!(name), Value::Null, Value::Null, json!("exists")]);
+        let cells = match result {
+            Ok((count, factor)) => {
+                Ok([non_negative_or_null(count), non_negative_or_null(factor.into()), json!(status)])
             }
-            Err(e) => report.add_api_error(vec![json!(name)], &e),
-        }
+            Err(e) if args.if_not_exists && e.is(ErrorCode::TopicAlreadyExists) => {
+                Ok([Value::Null, Value::Null, json!("exists")])
+            }
+            Err(e) => Err(e),
+        };
+        report.add_result(vec![json!(name)], cells);
     }
     report.print(output)
 }
@@ -213,11 +202,11 @@ fn non_negative_or_null(number: i32) -> Value {
 async fn run_list(client: &mut Client, output: Output, args: &List) -> Result<(), CliError> {
     let mut metadata = client.metadata(None, false).await?;
     metadata.topics.retain(|(_, topic)| topic.as_ref().is_ok_and(|topic| args.internal || !topic.internal));
-    let sizes = ReplicaSizes::query(client, &metadata).await;
+    let (sizes, reassignments) = query_replicas(client, &metadata).await;
     let columns = &["topic", "partitions", "replication_factor", "internal", "size_bytes", "disk_usage_bytes"];
     let mut report = Report::new(columns).with_size_units();
     for topic in metadata.valid_topics() {
-        let factor = topic.partitions.first().map_or(0, |p| p.replicas.len());
+        let factor = reassignments.replication_factor(topic);
         let mut cells = vec![json!(topic.name), json!(topic.partitions.len()), json!(factor), json!(topic.internal)];
         cells.extend([json!(sizes.topic(topic)), json!(sizes.disk_usage(topic))]);
         report.add_row(cells);
@@ -241,15 +230,11 @@ async fn run_describe(client: &mut Client, output: Output, args: &Describe) -> R
     let mut documents = Vec::new();
     let mut configs = BTreeMap::new();
     for topic in metadata.valid_topics() {
-        let resource = Resource { kind: ResourceType::Topic, name: topic.name.clone() };
-        let overrides = client.describe_configs(&resource, None).await?.into_iter();
-        let overrides = overrides.filter(|c| c.source == DYNAMIC_TOPIC_CONFIG).map(|c| (c.name, json!(c.value)));
+        let overrides = client.describe_configs(&Resource::topic(&topic.name), None).await?.into_iter();
+        let overrides = overrides.filter(|c| c.is_topic_override()).map(|c| (c.name, json!(c.value)));
         configs.insert(&topic.name, overrides.collect::<Map<_, _>>());
     }
-    let sizes = ReplicaSizes::query(client, &metadata);
-    let (sizes, reassignments) = tokio::join!(sizes, timeout(NODE_QUERY_TIMEOUT, client.reassignments()));
-    // If the controller hangs or denies the request, the topics are still shown, without reassignment details.
-    let reassignments = reassignments.ok().and_then(Result::ok).unwrap_or_default();
+    let (sizes, reassignments) = query_replicas(client, &metadata).await;
     for (name, topic) in &metadata.topics {
         match topic {
             Ok(topic) => {
@@ -272,19 +257,23 @@ async fn run_describe(client: &mut Client, output: Output, args: &Describe) -> R
     if failures.is_empty() { Ok(()) } else { failures.print(output) }
 }
 
+/// Returns the sizes and the reassignments, as far as the brokers and the controller report them in time.
+async fn query_replicas(client: &mut Client, metadata: &Metadata) -> (ReplicaSizes, Reassignments) {
+    let sizes = ReplicaSizes::query(client, metadata);
+    let (sizes, reassignments) = tokio::join!(sizes, Reassignments::list(client));
+    (sizes, reassignments.unwrap_or_default())
+}
+
 /// Returns the replicas being added to and removed from a partition. Both lists are empty if it is not being
 /// reassigned.
-fn adding_and_removing<'a>(reassignments: &'a [Reassignment], topic: &TopicInfo, partition: i32) -> [&'a [i32]; 2] {
-    let change = reassignments
-        .iter()
-        .find(|reassignment| reassignment.topic == topic.name && reassignment.partition == partition);
+fn adding_and_removing(change: Option<&Reassignment>) -> [&[i32]; 2] {
     change.map_or([&[], &[]], |change| [&change.adding, &change.removing])
 }
 
 fn describe_table(
     topic: &TopicInfo,
     configs: &Map<String, Value>,
-    reassignments: &[Reassignment],
+    reassignments: &Reassignments,
     sizes: &ReplicaSizes,
 ) -> Result<(), CliError> {
     let configs = configs.iter().map(|(key, value)| format!("{key}={}", crate::report::format_cell(value)));
@@ -296,10 +285,9 @@ fn describe_table(
     let columns = &["partition", "leader", "epoch", "replicas", "isr", "offline", "adding", "removing", "size_bytes"];
     let mut report = Report::new(columns).with_size_units();
     for p in &topic.partitions {
-        let leader = if p.leader < 0 { Value::Null } else { json!(p.leader) };
-        let epoch = if p.leader_epoch < 0 { Value::Null } else { json!(p.leader_epoch) };
+        let [leader, epoch] = [p.leader, p.leader_epoch].map(non_negative_or_null);
         let lists = [&p.replicas, &p.isr].map(|ids| json!(ids));
-        let [adding, removing] = adding_and_removing(reassignments, topic, p.index);
+        let [adding, removing] = adding_and_removing(reassignments.of(&topic.name, p));
         let optional_lists = [&p.offline, adding, removing].map(none_if_empty);
         let cells = [json!(p.index), leader, epoch].into_iter().chain(lists).chain(optional_lists);
         report.add_row(cells.chain([json!(sizes.partition(topic, p))]).collect());
@@ -315,11 +303,11 @@ fn none_if_empty(ids: &[i32]) -> Value {
 fn describe_json(
     topic: &TopicInfo,
     configs: Map<String, Value>,
-    reassignments: &[Reassignment],
+    reassignments: &Reassignments,
     sizes: &ReplicaSizes,
 ) -> Value {
-    let partition = |p: &chronik_client::PartitionInfo| {
-        let [adding, removing] = adding_and_removing(reassignments, topic, p.index);
+    let partition = |p: &PartitionInfo| {
+        let [adding, removing] = adding_and_removing(reassignments.of(&topic.name, p));
         json!({
             "partition": p.index, "leader": p.leader, "leader_epoch": p.leader_epoch,
             "replicas": p.replicas, "isr": p.isr, "offline": p.offline,
@@ -335,58 +323,68 @@ fn describe_json(
 }
 
 async fn run_alter(client: &mut Client, output: Output, args: Alter) -> Result<(), CliError> {
-    let resizes = args.partitions.is_some() || args.replication_factor.is_some();
-    if !resizes && args.configs.is_empty() && args.delete_configs.is_empty() {
+    let has_configs = !args.configs.is_empty() || !args.delete_configs.is_empty();
+    let steps = [has_configs, args.partitions.is_some(), args.replication_factor.is_some()];
+    let step_count = steps.into_iter().filter(|is_requested| *is_requested).count();
+    if step_count == 0 {
         let flags = "--partitions, --replication-factor, --config or --delete-config";
         return Err(CliError::Usage(format!("nothing to alter: pass {flags}")));
     }
-    let sets = args.configs.into_iter().map(|(key, value)| ConfigChange::Set(key, value));
-    let changes: Vec<ConfigChange> = sets.chain(args.delete_configs.into_iter().map(ConfigChange::Delete)).collect();
     let names = match args.all {
         true => fetch_metadata(client, &[]).await?.valid_topics().map(|topic| topic.name.clone()).collect(),
-        false => args.names,
+        false => args.names.clone(),
     };
-    let mut results = Vec::new();
-    for name in names {
-        let altered = match alter_one(client, &name, args.partitions, &changes, args.dry_run).await {
-            Err(ClientError::Api(e)) => Err(e),
-            other => Ok(other?),
-        };
-        results.push((name, altered));
+    let mut results: Vec<TopicResult<()>> = names.into_iter().map(|name| (name, Ok(()))).collect();
+    // Each step is a separate request, so a topic is changed only if all of its steps are valid.
+    if step_count > 1 && !args.dry_run {
+        args.apply(client, &mut results, true).await?;
     }
-    if let Some(factor) = args.replication_factor {
-        replication_factor::change(client, &mut results, factor.into(), args.dry_run).await?;
-    }
+    args.apply(client, &mut results, args.dry_run).await?;
+
     let mut report = Report::new(&["topic", "result"]);
+    let status = if args.dry_run { "would be altered" } else { "altered" };
     for (name, altered) in results {
-        match altered {
-            Ok(()) => {
-                report.add_row(vec![json!(name), json!(if args.dry_run { "would be altered" } else { "altered" })])
-            }
-            Err(e) => report.add_api_error(vec![json!(name)], &e),
-        }
+        report.add_result(vec![json!(name)], altered.map(|()| [json!(status)]));
     }
     report.print(output)
 }
 
-async fn alter_one(
-    client: &mut Client,
-    name: &str,
-    partitions: Option<i32>,
-    changes: &[ConfigChange],
-    dry_run: bool,
-) -> Result<(), ClientError> {
-    if !changes.is_empty() {
-        let resource = Resource { kind: ResourceType::Topic, name: name.to_owned() };
-        client.alter_configs(&resource, changes, dry_run).await?;
-    }
-    // Partitions are added last because that step cannot be undone.
-    if let Some(count) = partitions {
-        for (_, result) in client.create_partitions(&[(name, count)], dry_run).await? {
-            result?;
+impl Alter {
+    /// Alters each of the `topics` that has no error yet, and stores any new errors there.
+    async fn apply(&self, client: &mut Client, topics: &mut [TopicResult<()>], dry_run: bool) -> Result<(), CliError> {
+        for (name, result) in topics.iter_mut().filter(|(_, result)| result.is_ok()) {
+            match self.alter_configs_and_partitions(client, name, dry_run).await {
+                Err(ClientError::Api(e)) => *result = Err(e),
+                other => other?,
+            }
         }
+        if let Some(factor) = self.replication_factor {
+            replication_factor::change(client, topics, factor.into(), dry_run).await?;
+        }
+        Ok(())
     }
-    Ok(())
+
+    async fn alter_configs_and_partitions(
+        &self,
+        client: &mut Client,
+        name: &str,
+        dry_run: bool,
+    ) -> Result<(), ClientError> {
+        let sets = self.configs.iter().map(|(key, value)| ConfigChange::Set(key.clone(), value.clone()));
+        let changes: Vec<_> = sets.chain(self.delete_configs.iter().cloned().map(ConfigChange::Delete)).collect();
+        if !changes.is_empty() {
+            client.alter_configs(&Resource::topic(name), &changes, dry_run).await?;
+        }
+        // Partitions are added last because that step cannot be undone. An interrupted command may have added them.
+        if let Some(count) = self.partitions
+            && usize::try_from(count) != Ok(client.topic(name).await?.partitions.len())
+        {
+            for (_, result) in client.create_partitions(&[(name, count)], dry_run).await? {
+                result?;
+            }
+        }
+        Ok(())
+    }
 }
 
 async fn run_delete(client: &mut Client, output: Output, args: &Delete) -> Result<(), CliError> {
@@ -404,8 +402,19 @@ async fn run_delete(client: &mut Client, output: Output, args: &Delete) -> Resul
     report.print(output)
 }
 
-/// Expands `TOPIC` and `TOPIC:PARTITION` arguments into partitions. If `names` is empty, selects all non-internal
-/// topics. The second list contains the topics whose lookup failed, each with its error.
+/// Returns the partitions of [`resolve_partitions`], and adds the topics whose lookup failed to `report`.
+pub async fn select_partitions(
+    client: &mut Client,
+    names: &[String],
+    report: &mut Report,
+) -> Result<Vec<TopicPartition>, CliError> {
+    let (selected, failed) = resolve_partitions(client, names).await?;
+    failed.iter().for_each(|(topic, e)| report.add_api_error(vec![json!(topic)], e));
+    Ok(selected)
+}
+
+/// Expands `TOPIC` and `TOPIC:PARTITION` arguments into sorted, distinct partitions. If `names` is empty, selects all
+/// non-internal topics. The second list contains the topics whose lookup failed, each with its error.
 pub async fn resolve_partitions(
     client: &mut Client,
     names: &[String],
@@ -431,13 +440,13 @@ pub async fn resolve_partitions(
     let mut resolved = Vec::new();
     let mut failed = Vec::new();
     for (topic, partition) in selectors {
-        let topic_metadata = metadata.topics.iter().find(|(name, _)| *name == topic).map(|(_, topic)| topic);
-        match (topic_metadata, partition) {
-            (Some(Ok(info)), None) => resolved.extend(info.partitions.iter().map(|p| (topic.clone(), p.index))),
-            (Some(Ok(_)), Some(partition)) => resolved.push((topic, partition)),
-            (Some(Err(e)), _) => failed.push((topic, e.clone())),
-            (None, _) => failed.push((topic, ErrorCode::UnknownTopicOrPartition.into())),
+        match (metadata.topic(&topic), partition) {
+            (Ok(info), None) => resolved.extend(info.partitions.iter().map(|p| (topic.clone(), p.index))),
+            (Ok(_), Some(partition)) => resolved.push((topic, partition)),
+            (Err(e), _) => failed.push((topic, e)),
         }
     }
+    resolved.sort();
+    resolved.dedup();
     Ok((resolved, failed))
 }

@@ -8,7 +8,7 @@ use chronik_protocol::error::ErrorCode;
 use clap::Args as ClapArgs;
 use serde_json::json;
 
-use super::resolve_partitions;
+use super::select_partitions;
 use crate::error::CliError;
 use crate::report::{Output, Report};
 use crate::timestamp;
@@ -54,14 +54,11 @@ fn parse_offset_spec(text: &str) -> Result<OffsetSpec, String> {
 
 impl Offsets {
     pub async fn run(&self, client: &mut Client, output: Output) -> Result<(), CliError> {
-        let (partitions, missing) = resolve_partitions(client, &self.partitions).await?;
         let mut report = match self.at {
             None => Report::new(&["topic", "partition", "start_offset", "end_offset", "records"]),
             Some(_) => Report::new(&["topic", "partition", "offset"]),
         };
-        for (topic, e) in &missing {
-            report.add_api_error(vec![json!(topic)], e);
-        }
+        let partitions = select_partitions(client, &self.partitions, &mut report).await?;
         let first = query_offsets(client, &partitions, self.at.unwrap_or(OffsetSpec::Earliest)).await?;
         let ends = match self.at {
             None => query_offsets(client, &partitions, OffsetSpec::Latest).await?,
@@ -74,11 +71,8 @@ impl Offsets {
                 (Ok(start), Some(Ok(end))) => {
                     report.add_row([name, vec![json!(start), json!(end), json!(end - start)]].concat());
                 }
-                // An offset of -1 means that no record matches, for example because all records are older than the
-                // timestamp.
-                (Ok(offset), None) => {
-                    report.add_row([name, vec![if *offset < 0 { json!(null) } else { json!(offset) }]].concat());
-                }
+                // An offset of -1 means that no record matches, for example because all are older than the timestamp.
+                (Ok(offset), None) => report.add_row([name, vec![json!((*offset >= 0).then_some(offset))]].concat()),
             }
         }
         report.print(output)
@@ -87,11 +81,8 @@ impl Offsets {
 
 impl Trim {
     pub async fn run(&self, client: &mut Client, output: Output) -> Result<(), CliError> {
-        let (partitions, missing) = resolve_partitions(client, &self.partitions).await?;
         let mut report = Report::new(&["topic", "partition", "start_offset", "result"]);
-        for (topic, e) in &missing {
-            report.add_api_error(vec![json!(topic)], e);
-        }
+        let partitions = select_partitions(client, &self.partitions, &mut report).await?;
         let mut targets = Vec::new();
         let ends = query_offsets(client, &partitions, OffsetSpec::Latest).await?;
         let time_offsets = match self.before {
@@ -108,11 +99,8 @@ impl Trim {
                 (None, _) => end.clone(),
             };
             let check_range = |target: i64, end: i64| {
-                let out_of_range = || ApiError {
-                    code: ErrorCode::OffsetOutOfRange.code(),
-                    message: Some(format!("offset {target} is beyond the end offset {end}")),
-                };
-                (target <= end).then_some(target).ok_or_else(out_of_range)
+                let message = || format!("offset {target} is beyond the end offset {end}");
+                if target <= end { Ok(target) } else { Err(ApiError::new(ErrorCode::OffsetOutOfRange, message())) }
             };
             match target.and_then(|target| end.and_then(|end| check_range(target, end))) {
                 Ok(offset) => targets.push((topic, partition, offset)),
@@ -126,10 +114,8 @@ impl Trim {
             return report.print(output);
         }
         for (topic, partition, result) in client.delete_records(&targets).await? {
-            match result {
-                Ok(start) => report.add_row(vec![json!(topic), json!(partition), json!(start), json!("trimmed")]),
-                Err(e) => report.add_api_error(vec![json!(topic), json!(partition)], &e),
-            }
+            let cells = result.map(|start| [json!(start), json!("trimmed")]);
+            report.add_result(vec![json!(topic), json!(partition)], cells);
         }
         report.print(output)
     }

@@ -52,7 +52,7 @@ async fn explain_missing(client: &mut Client, name: &str) -> Result<ApiError, Cl
     match client.topic(name).await {
         Ok(_) => {
             let message = "the topic is a view of the metadata log, so its replication factor cannot be changed";
-            Ok(ApiError { message: Some(message.to_owned()), ..ErrorCode::InvalidRequest.into() })
+            Ok(ApiError::new(ErrorCode::InvalidRequest, message))
         }
         Err(ClientError::Api(e)) => Ok(e),
         Err(e) => Err(e),
@@ -76,5 +76,5 @@ fn explain(assignment: &Assignment, index: usize, obstacle: Obstacle, factor: us
     if obstacle != Obstacle::TooFewNodes || !offline.is_empty() {
         message += "; `chronik cluster status` shows how to repair the topic";
     }
-    ApiError { message: Some(message), ..code.into() }
+    ApiError::new(code, message)
 }

@@ -1,9 +1,8 @@
 //! Settings of a client metrics subscription (KIP-714).
 
 use crate::key::ConfigType::{Int, List};
-use crate::key::Importance::Medium;
 use crate::key::Validator::Any;
-use crate::key::{ConfigType, Key, Scope, SupportStatus, UpdateMode, Validator};
+use crate::key::{ConfigType, Key, Scope, Validator};
 
 const fn client_metrics(
     name: &'static str,
@@ -12,21 +11,7 @@ const fn client_metrics(
     validator: Validator,
     doc: &'static str,
 ) -> Key {
-    let scope = Scope::ClientMetrics;
-    let update_mode = UpdateMode::ClusterWide;
-    let importance = Medium;
-    Key {
-        name,
-        config_type,
-        default,
-        validator,
-        scope,
-        update_mode,
-        synonyms: &[],
-        importance,
-        status: SupportStatus::Ignored,
-        doc,
-    }
+    Key { scope: Scope::ClientMetrics, ..super::topic(name, config_type, default, validator, &[], doc) }
 }
 
 /// The client metrics settings, sorted by name.

@@ -2,10 +2,9 @@
 //! are validated and stored but have no effect.
 
 use crate::key::ConfigType::{Boolean, Int, String};
-use crate::key::Importance::Medium;
 use crate::key::SupportStatus::Supported;
 use crate::key::Validator::{AtLeast, Between, OneOf};
-use crate::key::{ConfigType, Key, Scope, SupportStatus, UpdateMode, Validator};
+use crate::key::{ConfigType, Key, Scope, Validator};
 
 const fn group(
     name: &'static str,
@@ -15,21 +14,7 @@ const fn group(
     synonyms: &'static [&'static str],
     doc: &'static str,
 ) -> Key {
-    let scope = Scope::Group;
-    let update_mode = UpdateMode::ClusterWide;
-    let importance = Medium;
-    Key {
-        name,
-        config_type,
-        default,
-        validator,
-        scope,
-        update_mode,
-        synonyms,
-        importance,
-        status: SupportStatus::Ignored,
-        doc,
-    }
+    Key { scope: Scope::Group, ..super::topic(name, config_type, default, validator, synonyms, doc) }
 }
 
 /// The per-group settings, sorted by name.

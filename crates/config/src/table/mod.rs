@@ -19,7 +19,7 @@ mod transactions;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use crate::key::{ConfigType, Importance, Key, Scope, SupportStatus, UpdateMode, Validator};
+use crate::key::{ConfigType, Key, Scope, SupportStatus, UpdateMode, Validator};
 
 /// A section of related broker settings in the configuration reference.
 pub struct Section {
@@ -116,14 +116,13 @@ const fn broker(
     config_type: ConfigType,
     default: Option<&'static str>,
     validator: Validator,
-    importance: Importance,
     update_mode: UpdateMode,
     doc: &'static str,
 ) -> Key {
     let scope = Scope::Broker;
     let synonyms = &[] as &[&str];
     let status = SupportStatus::Ignored;
-    Key { name, config_type, default, validator, scope, update_mode, synonyms, importance, status, doc }
+    Key { name, config_type, default, validator, scope, update_mode, synonyms, status, doc }
 }
 
 const fn topic(
@@ -134,19 +133,6 @@ const fn topic(
     synonyms: &'static [&'static str],
     doc: &'static str,
 ) -> Key {
-    let scope = Scope::Topic;
-    let update_mode = UpdateMode::ClusterWide;
-    let importance = Importance::Medium;
-    Key {
-        name,
-        config_type,
-        default,
-        validator,
-        scope,
-        update_mode,
-        synonyms,
-        importance,
-        status: SupportStatus::Ignored,
-        doc,
-    }
+    let key = broker(name, config_type, default, validator, UpdateMode::ClusterWide, doc);
+    Key { scope: Scope::Topic, synonyms, ..key }
 }

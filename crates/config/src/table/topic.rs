@@ -1,7 +1,6 @@
 //! Per-topic settings.
 
 use crate::key::ConfigType::{Boolean, Double, Int, List, Long, String};
-use crate::key::Importance::{High, Low};
 use crate::key::Key;
 use crate::key::SupportStatus::{Extension, Internal, Removed, Supported};
 use crate::key::Validator::{Any, AtLeast, Between, BetweenOr, Fraction, ListOf, OneOf, ThrottledReplicas};
@@ -37,7 +36,7 @@ pub(super) const KEYS: &[Key] = &[
     topic("flush.mode", String, Some("sync"), OneOf(&["sync", "async"]), &["flush.mode"],
         "Whether the broker flushes records to disk before it acknowledges them. With `sync`, a batch is \
          acknowledged after it has been fsynced. With `async`, a batch is acknowledged once it is in the page cache, \
-         as in Kafka, so a machine crash or power loss can lose it.").with_importance(High).is(Extension),
+         as in Kafka, so a machine crash or power loss can lose it.").is(Extension),
     topic("flush.ms", Long, Some("9223372036854775807"),
         AtLeast(0), &["log.flush.interval.ms", "log.flush.scheduler.interval.ms"],
         "Maximum time before appended records are flushed. Chronik ignores this setting; `flush.mode` controls when \
@@ -64,9 +63,9 @@ pub(super) const KEYS: &[Key] = &[
         "Maximum size of a record batch that a producer can send, measured after compression and including the batch \
          header.").is(Supported),
     topic("message.downconversion.enable", String, None, Any, &[],
-        "Removed from Kafka.").with_importance(Low).is(Removed),
+        "Removed from Kafka.").is(Removed),
     topic("message.format.version", String, None, Any, &[],
-        "Removed from Kafka.").with_importance(Low).is(Removed),
+        "Removed from Kafka.").is(Removed),
     topic("message.timestamp.after.max.ms", Long, Some("3600000"),
         AtLeast(0), &["log.message.timestamp.after.max.ms"],
         "Maximum time by which a record's `CreateTime` timestamp can be ahead of the broker's clock.").is(Supported),
@@ -74,7 +73,7 @@ pub(super) const KEYS: &[Key] = &[
         AtLeast(0), &["log.message.timestamp.before.max.ms"],
         "Maximum time by which a record's `CreateTime` timestamp can be behind the broker's clock.").is(Supported),
     topic("message.timestamp.difference.max.ms", String, None, Any, &[],
-        "Removed from Kafka.").with_importance(Low).is(Removed),
+        "Removed from Kafka.").is(Removed),
     topic("message.timestamp.type", String, Some("CreateTime"),
         OneOf(&["CreateTime", "LogAppendTime"]), &["log.message.timestamp.type"],
         "The source of record timestamps. `CreateTime` keeps the producer's timestamp, and `LogAppendTime` uses the \
@@ -113,4 +112,8 @@ pub(super) const KEYS: &[Key] = &[
     topic("unclean.leader.election.enable", Boolean, Some("false"), Any, &["unclean.leader.election.enable"],
         "Whether an out-of-sync replica can become leader if no in-sync replica is available. Such an election can \
          lose acknowledged records.").is(Supported),
+    topic("write.state", String, Some("writable"), OneOf(&["writable", "restoring"]), &[],
+        "Which writes the topic accepts. `chronik restore` creates a topic as `restoring`, which rejects producers and \
+         suspends retention and compaction, and makes it `writable` when it is complete. An existing topic cannot \
+         become `restoring`.").is(Extension),
 ];

@@ -1,6 +1,6 @@
 //! Tests the parsing of properties files and environment variables.
 
-use chronik_config::{EntryLocation, Environment, PropertiesError, env_variable_name, from_env, parse_properties};
+use chronik_config::{EntryLocation, Environment, PropertiesError, from_env, parse_properties};
 
 fn pairs(text: &str) -> Vec<(String, String)> {
     let entries = parse_properties(text).unwrap_or_else(|error| panic!("{text:?}: {error}"));
@@ -108,9 +108,6 @@ fn variable_names_follow_kafka_image_convention() {
         ("KAFKA_SASL_KERBEROS_SERVICE_NAME", "sasl.kerberos.service.name"),
     ] {
         assert_eq!(keys(&[(variable, "x")]), [(key.to_owned(), "x".to_owned())], "{variable}");
-        if variable.starts_with("KAFKA_") && !variable.starts_with("KAFKA_CFG_") {
-            assert_eq!(env_variable_name(key), variable);
-        }
     }
 }
 

@@ -227,13 +227,13 @@ fn reference_lists_every_non_internal_setting() {
     let lines: BTreeSet<&str> = page.lines().collect();
     for key in all() {
         let heading = lines.iter().any(|line| line.starts_with(&format!("### `{}`", key.name)));
-        let row = lines.iter().any(|line| line.starts_with(&format!("| `{}` |", key.name)));
-        let item = lines.iter().any(|line| line.starts_with(&format!("- `{}` (", key.name)));
+        let listed = lines.iter().any(|line| line.trim_end_matches(',') == format!("`{}`", key.name));
         match key.status {
             SupportStatus::Supported | SupportStatus::Extension => assert!(heading, "{}", key.name),
-            SupportStatus::Ignored | SupportStatus::UnsupportedSecurity => assert!(row, "{}", key.name),
-            SupportStatus::Removed => assert!(item, "{}", key.name),
-            SupportStatus::Internal => assert!(!heading && !row && !item, "{}", key.name),
+            SupportStatus::Ignored | SupportStatus::UnsupportedSecurity | SupportStatus::Removed => {
+                assert!(listed, "{}", key.name);
+            }
+            SupportStatus::Internal => assert!(!heading && !listed, "{}", key.name),
         }
     }
     assert!(!page.contains("\n\n\n"));

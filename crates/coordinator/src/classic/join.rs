@@ -1,6 +1,6 @@
 //! JoinGroup handling for classic groups.
 
-use bytes::Bytes;
+use chronik_metadata::record::GroupMember;
 use chronik_protocol::error::ErrorCode;
 
 use super::member::{Member, Protocol};
@@ -56,18 +56,7 @@ pub struct JoinResponse {
     /// The member ID that the client must use in later requests.
     pub member_id: String,
     /// All members of the group. Empty unless the response is for the leader.
-    pub members: Vec<JoinedMember>,
-}
-
-/// A member as listed in the leader's JoinGroup response.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JoinedMember {
-    /// The member ID.
-    pub member_id: String,
-    /// The `group.instance.id`, if the member is static.
-    pub instance_id: Option<String>,
-    /// The member's metadata for the selected protocol, such as its subscription.
-    pub metadata: Bytes,
+    pub members: Vec<GroupMember>,
 }
 
 impl JoinRequest {
@@ -111,7 +100,7 @@ impl ClassicGroup {
                 self.remove_member(&member_id, out);
                 self.after_removal(now_ms, members_before, out);
             }
-            out.respond(Some(waiter), ClassicResponse::Join(JoinResponse::rejected(member_id, error)));
+            out.reject_join(Some(waiter), member_id, error);
         }
     }
 
@@ -190,10 +179,7 @@ impl ClassicGroup {
         }
         if join.requires_member_id && join.instance_id.is_none() {
             self.add_pending_member(member_id.clone(), now_ms + i64::from(join.session_timeout_ms));
-            out.respond(
-                Some(waiter),
-                ClassicResponse::Join(JoinResponse::rejected(member_id, ErrorCode::MemberIdRequired)),
-            );
+            out.reject_join(Some(waiter), member_id, ErrorCode::MemberIdRequired);
             return Ok(());
         }
         self.add_member(now_ms, join, member_id, waiter, out);
@@ -214,7 +200,7 @@ impl ClassicGroup {
     fn join_existing_member(
         &mut self,
         now_ms: i64,
-        join: JoinRequest,
+        mut join: JoinRequest,
         waiter: Waiter,
         out: &mut Effects,
     ) -> Result<(), ErrorCode> {
@@ -246,58 +232,38 @@ impl ClassicGroup {
                     let change = if is_subscribed { Change::Subscribed } else { Change::Rejoined };
                     self.note_change(&member_id, change, &join.reason);
                 }
-                self.update_member(now_ms, join, waiter, out);
+                let member = self.members.get_mut(&member_id).ok_or(ErrorCode::UnknownMemberId)?;
+                member.update(&mut join);
+                // The client has abandoned its previous JoinGroup request, so that one is completed with an error.
+                out.reject_join(member.awaiting_join.take(), member_id, ErrorCode::RebalanceInProgress);
+                member.await_join(now_ms, waiter);
                 self.start_or_advance_rebalance(now_ms, out);
             }
         }
         Ok(())
     }
 
-    fn add_member(&mut self, now_ms: i64, join: JoinRequest, member_id: String, waiter: Waiter, out: &mut Effects) {
+    fn add_member(&mut self, now_ms: i64, mut join: JoinRequest, member_id: String, waiter: Waiter, out: &mut Effects) {
         self.reason.add_member([&member_id, &join.client_id, &join.client_host], Change::Joined, &join.reason);
+        let mut member = Member { instance_id: join.instance_id.take(), is_new: true, ..Member::default() };
+        member.update(&mut join);
         if self.members.is_empty() {
             self.protocol_type = Some(join.protocol_type);
         }
-        if let Some(instance_id) = &join.instance_id {
-            self.static_members.insert(instance_id.clone(), member_id.clone());
-        }
-        self.join_count += 1;
-        let mut member = Member {
-            instance_id: join.instance_id,
-            client_id: join.client_id,
-            client_host: join.client_host,
-            session_timeout_ms: join.session_timeout_ms,
-            rebalance_timeout_ms: join.rebalance_timeout_ms,
-            protocols: join.protocols,
-            assignment: Bytes::new(),
-            join_order: self.join_count,
-            is_new: true,
-            awaiting_join: None,
-            awaiting_sync: None,
-            must_sync: false,
-            session_deadline_ms: 0,
-        };
-        member.await_join(now_ms, waiter);
         self.leader.get_or_insert_with(|| member_id.clone());
-        self.members.insert(member_id, member);
+        self.insert_member(member_id, member).await_join(now_ms, waiter);
         self.note_new_member();
         self.start_or_advance_rebalance(now_ms, out);
     }
 
-    fn update_member(&mut self, now_ms: i64, join: JoinRequest, waiter: Waiter, out: &mut Effects) {
-        let Some(member) = self.members.get_mut(&join.member_id) else { return };
-        member.protocols = join.protocols;
-        member.session_timeout_ms = join.session_timeout_ms;
-        member.rebalance_timeout_ms = join.rebalance_timeout_ms;
-        member.client_id = join.client_id;
-        member.client_host = join.client_host;
-        // The client has abandoned its previous JoinGroup request, so that request is completed with an error.
-        let former_waiter = member.awaiting_join.take();
-        out.respond(
-            former_waiter,
-            ClassicResponse::Join(JoinResponse::rejected(join.member_id, ErrorCode::RebalanceInProgress)),
-        );
-        member.await_join(now_ms, waiter);
+    /// Adds a member as the last one in the join order, and registers its instance ID.
+    pub(super) fn insert_member(&mut self, member_id: String, mut member: Member) -> &mut Member {
+        if let Some(instance_id) = &member.instance_id {
+            self.static_members.insert(instance_id.clone(), member_id.clone());
+        }
+        self.join_count += 1;
+        member.join_order = self.join_count;
+        self.members.entry(member_id).insert_entry(member).into_mut()
     }
 
     /// Builds a successful JoinGroup response for the current generation.
@@ -310,17 +276,7 @@ impl ClassicGroup {
             leader: self.leader.clone().unwrap_or_default(),
             skip_assignment: false,
             member_id: member_id.to_owned(),
-            members: if with_members { self.joined_members() } else { Vec::new() },
+            members: if with_members { self.member_records() } else { Vec::new() },
         }
-    }
-
-    pub(super) fn joined_members(&self) -> Vec<JoinedMember> {
-        let protocol = self.protocol.as_deref().unwrap_or_default();
-        let to_entry = |(id, member): (&String, &Member)| JoinedMember {
-            member_id: id.clone(),
-            instance_id: member.instance_id.clone(),
-            metadata: member.metadata(protocol),
-        };
-        self.members_in_join_order().map(to_entry).collect()
     }
 }

@@ -1,8 +1,10 @@
 //! LeaveGroup handling and member removal for classic groups.
 
+use std::collections::BTreeMap;
+
 use chronik_protocol::error::ErrorCode;
 
-use super::{ClassicGroup, ClassicResponse, ClassicState, Effects, JoinResponse};
+use super::{ClassicGroup, ClassicResponse, ClassicState, Effects, check_instance};
 use crate::reason::Change;
 
 /// A member listed in a LeaveGroup request.
@@ -14,6 +16,20 @@ pub struct LeavingMember {
     pub instance_id: Option<String>,
     /// The client's reason for leaving (KIP-800, v5+), or empty.
     pub reason: String,
+}
+
+impl LeavingMember {
+    /// Returns the ID of this member among `members`. An administrator names a static member only by its instance ID.
+    pub(crate) fn resolve<M>(
+        &self,
+        static_members: &BTreeMap<String, String>,
+        members: &BTreeMap<String, M>,
+    ) -> Result<String, ErrorCode> {
+        let static_id = self.instance_id.as_ref().and_then(|instance_id| static_members.get(instance_id));
+        let member_id = static_id.filter(|_| self.member_id.is_empty()).unwrap_or(&self.member_id);
+        check_instance(static_members, member_id, self.instance_id.as_deref())?;
+        members.contains_key(member_id).then(|| member_id.clone()).ok_or(ErrorCode::UnknownMemberId)
+    }
 }
 
 impl ClassicGroup {
@@ -30,7 +46,7 @@ impl ClassicGroup {
                 if member.instance_id.is_none() && self.pending.remove(&member.member_id).is_some() {
                     return Ok(());
                 }
-                let member_id = self.resolve_member_id(member)?;
+                let member_id = member.resolve(&self.static_members, &self.members)?;
                 self.note_change(&member_id, Change::leaving(member), &member.reason);
                 self.remove_member(&member_id, out);
                 Ok(())
@@ -40,26 +56,11 @@ impl ClassicGroup {
         results
     }
 
-    fn resolve_member_id(&self, member: &LeavingMember) -> Result<String, ErrorCode> {
-        match &member.instance_id {
-            Some(instance_id) if member.member_id.is_empty() => {
-                self.static_members.get(instance_id).cloned().ok_or(ErrorCode::UnknownMemberId)
-            }
-            instance_id => {
-                self.check_identity(&member.member_id, instance_id.as_deref())?;
-                Ok(member.member_id.clone())
-            }
-        }
-    }
-
     /// Removes a member and fails its waiting requests with `UNKNOWN_MEMBER_ID`.
     pub(super) fn remove_member(&mut self, member_id: &str, out: &mut Effects) {
         let Some(mut member) = self.members.remove(member_id) else { return };
         let unknown = ErrorCode::UnknownMemberId;
-        out.respond(
-            member.awaiting_join.take(),
-            ClassicResponse::Join(JoinResponse::rejected(member_id.to_owned(), unknown)),
-        );
+        out.reject_join(member.awaiting_join.take(), member_id.to_owned(), unknown);
         out.respond(member.awaiting_sync.take(), ClassicResponse::Sync(Err(unknown)));
         if let Some(instance_id) = &member.instance_id
             && self.static_members.get(instance_id).is_some_and(|current_id| current_id == member_id)
@@ -67,10 +68,7 @@ impl ClassicGroup {
             self.static_members.remove(instance_id);
         }
         if let Some(replacement) = self.take_replacement(member_id) {
-            out.respond(
-                Some(replacement.waiter),
-                ClassicResponse::Join(JoinResponse::rejected(member_id.to_owned(), unknown)),
-            );
+            out.reject_join(Some(replacement.waiter), member_id.to_owned(), unknown);
         }
         if self.leader.as_deref() == Some(member_id) {
             let first = self.members_in_join_order().next().map(|(id, _)| id.clone());

@@ -1,17 +1,19 @@
 //! The state of one member of a classic group.
 
+use std::mem::take;
+
 use bytes::Bytes;
 /// A protocol (assignor) that a member supports, with its metadata for the leader, such as its subscription.
 pub use chronik_metadata::record::ClassicProtocol as Protocol;
 
-use super::Waiter;
+use super::{JoinRequest, Waiter};
 use crate::memory::{member_bytes, protocol_bytes, string_bytes};
 
 /// How long a new member may wait for its first JoinGroup to complete before it is removed. The value is the same as in
 /// Kafka.
 const NEW_MEMBER_JOIN_TIMEOUT_MS: i64 = 5 * 60 * 1000;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Member {
     pub instance_id: Option<String>,
     pub client_id: String,
@@ -34,6 +36,15 @@ pub(super) struct Member {
 }
 
 impl Member {
+    /// Takes over the client's properties from its JoinGroup request.
+    pub fn update(&mut self, join: &mut JoinRequest) {
+        self.client_id = take(&mut join.client_id);
+        self.client_host = take(&mut join.client_host);
+        self.session_timeout_ms = join.session_timeout_ms;
+        self.rebalance_timeout_ms = join.rebalance_timeout_ms;
+        self.protocols = take(&mut join.protocols);
+    }
+
     pub fn renew_session(&mut self, now_ms: i64) {
         self.session_deadline_ms = now_ms + i64::from(self.session_timeout_ms);
     }
@@ -66,32 +77,4 @@ impl Member {
             .map(|supported| supported.metadata.clone())
             .unwrap_or_default()
     }
-
-    pub fn summary(&self, member_id: &str, protocol: Option<&str>, stable: bool) -> MemberSummary {
-        MemberSummary {
-            member_id: member_id.to_owned(),
-            instance_id: self.instance_id.clone(),
-            client_id: self.client_id.clone(),
-            client_host: self.client_host.clone(),
-            metadata: protocol.filter(|_| stable).map(|protocol| self.metadata(protocol)).unwrap_or_default(),
-            assignment: self.assignment.clone(),
-        }
-    }
-}
-
-/// A member of a classic group as reported by DescribeGroups.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MemberSummary {
-    /// The member ID.
-    pub member_id: String,
-    /// The `group.instance.id`, if the member is static.
-    pub instance_id: Option<String>,
-    /// The client ID from the member's JoinGroup request.
-    pub client_id: String,
-    /// The client's address.
-    pub client_host: String,
-    /// The member's metadata for the selected protocol. Empty unless the group is `Stable`.
-    pub metadata: Bytes,
-    /// The member's assignment. During a rebalance, this is the previous assignment.
-    pub assignment: Bytes,
 }

@@ -1,7 +1,6 @@
 //! The classic group's side of online migration to and from the consumer protocol (KIP-848).
 
-use bytes::Bytes;
-use chronik_metadata::record::GroupRecord;
+use chronik_metadata::record::GroupMember;
 use chronik_protocol::error::ErrorCode;
 
 use super::member::{Member, Protocol};
@@ -10,22 +9,10 @@ use super::{CONSUMER, ClassicGroup, ClassicSettings, ClassicState, Effects};
 /// A classic protocol member that is carried over when its group is upgraded or downgraded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MigratingMember {
-    /// The member ID.
-    pub member_id: String,
-    /// The `group.instance.id`, if the member is static.
-    pub instance_id: Option<String>,
-    /// The client ID.
-    pub client_id: String,
-    /// The client's address.
-    pub client_host: String,
-    /// The session timeout from the member's JoinGroup request.
-    pub session_timeout_ms: i32,
-    /// The rebalance timeout from the member's JoinGroup request.
-    pub rebalance_timeout_ms: i32,
-    /// The protocols that the member supports, with their metadata.
+    /// The member's properties. Its assignment has the embedded format (`ConsumerProtocolAssignment`).
+    pub record: GroupMember,
+    /// The protocols that the member supports. Their metadata applies instead of that in `record`.
     pub protocols: Vec<Protocol>,
-    /// The member's assignment, in the consumer protocol's embedded format (`ConsumerProtocolAssignment`).
-    pub assignment: Bytes,
 }
 
 impl ClassicGroup {
@@ -35,21 +22,12 @@ impl ClassicGroup {
         if self.state == ClassicState::Dead || self.protocol_type.as_deref() != Some(CONSUMER) {
             return None;
         }
-        let to_migrating = |(id, member): (&String, &Member)| {
+        let to_migrating = |((_, member), record): ((_, &Member), _)| {
             let mut protocols = member.protocols.clone();
             protocols.sort_by_key(|protocol| Some(&protocol.name) != self.protocol.as_ref());
-            MigratingMember {
-                member_id: id.clone(),
-                instance_id: member.instance_id.clone(),
-                client_id: member.client_id.clone(),
-                client_host: member.client_host.clone(),
-                session_timeout_ms: member.session_timeout_ms,
-                rebalance_timeout_ms: member.rebalance_timeout_ms,
-                protocols,
-                assignment: member.assignment.clone(),
-            }
+            MigratingMember { record, protocols }
         };
-        Some(self.members_in_join_order().map(to_migrating).collect())
+        Some(self.members_in_join_order().zip(self.member_records()).map(to_migrating).collect())
     }
 
     /// Shuts this group down after an upgrade. Waiting requests get `REBALANCE_IN_PROGRESS`, so that their members
@@ -71,37 +49,12 @@ impl ClassicGroup {
         group.state = ClassicState::Stable;
         group.protocol_type = Some(CONSUMER.to_owned());
         group.generation = generation;
-        for migrating in members {
-            group.join_count += 1;
-            if let Some(instance_id) = &migrating.instance_id {
-                group.static_members.insert(instance_id.clone(), migrating.member_id.clone());
-            }
-            group.leader.get_or_insert_with(|| migrating.member_id.clone());
-            let mut member = Member {
-                instance_id: migrating.instance_id,
-                client_id: migrating.client_id,
-                client_host: migrating.client_host,
-                session_timeout_ms: migrating.session_timeout_ms,
-                rebalance_timeout_ms: migrating.rebalance_timeout_ms,
-                protocols: migrating.protocols,
-                assignment: migrating.assignment,
-                join_order: group.join_count,
-                is_new: false,
-                awaiting_join: None,
-                awaiting_sync: None,
-                must_sync: false,
-                session_deadline_ms: 0,
-            };
-            member.renew_session(now_ms);
-            group.members.insert(migrating.member_id, member);
+        for MigratingMember { record, protocols } in members {
+            group.leader.get_or_insert_with(|| record.member_id.clone());
+            group.restore_member(now_ms, record, protocols);
         }
         group.protocol = group.select_protocol();
         out.store = Some(group.to_record());
         group
-    }
-
-    /// Returns the record of a classic group without members.
-    pub fn empty_record() -> GroupRecord {
-        GroupRecord::default()
     }
 }

@@ -19,12 +19,12 @@ mod timers;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use chronik_metadata::record::GroupRecord;
+use chronik_metadata::record::{GroupMember, GroupRecord};
 use chronik_protocol::error::ErrorCode;
 
-pub use join::{JoinRequest, JoinResponse, JoinedMember};
+pub use join::{JoinRequest, JoinResponse};
 pub use leave::LeavingMember;
-pub use member::{MemberSummary, Protocol};
+pub use member::Protocol;
 pub use migration::MigratingMember;
 pub use sync::{SyncRequest, SyncResponse};
 
@@ -101,6 +101,10 @@ pub struct Effects {
 impl Effects {
     fn respond(&mut self, waiter: Option<Waiter>, response: ClassicResponse) {
         self.responses.extend(waiter.map(|waiter| (waiter, response)));
+    }
+
+    fn reject_join(&mut self, waiter: Option<Waiter>, member_id: String, error: ErrorCode) {
+        self.respond(waiter, ClassicResponse::Join(JoinResponse::rejected(member_id, error)));
     }
 }
 
@@ -263,11 +267,13 @@ impl ClassicGroup {
     }
 
     /// Returns all members in join order.
-    pub fn members(&self) -> Vec<MemberSummary> {
-        let stable = self.state == ClassicState::Stable;
-        let protocol = self.protocol.as_deref();
-        let summary = |(id, member): (&String, &Member)| member.summary(id, protocol, stable);
-        self.members_in_join_order().map(summary).collect()
+    /// Their metadata is empty unless the group is `Stable`.
+    pub fn members(&self) -> Vec<GroupMember> {
+        let mut members = self.member_records();
+        if self.state != ClassicState::Stable {
+            members.iter_mut().for_each(|member| member.metadata.clear());
+        }
+        members
     }
 
     fn members_in_join_order(&self) -> impl Iterator<Item = (&String, &Member)> {
@@ -281,12 +287,12 @@ impl ClassicGroup {
         self.state = ClassicState::Dead;
         self.pending.clear();
         for (id, member) in &mut self.members {
-            out.respond(member.awaiting_join.take(), ClassicResponse::Join(JoinResponse::rejected(id.clone(), error)));
+            out.reject_join(member.awaiting_join.take(), id.clone(), error);
             out.respond(member.awaiting_sync.take(), ClassicResponse::Sync(Err(error)));
         }
         self.storing = None;
         for Replacement { waiter, member_id, .. } in self.replacements.drain(..) {
-            out.respond(Some(waiter), ClassicResponse::Join(JoinResponse::rejected(member_id, error)));
+            out.reject_join(Some(waiter), member_id, error);
         }
     }
 
@@ -301,13 +307,7 @@ impl ClassicGroup {
 
     /// Checks that the member exists and, if it is static, that another member has not taken over its instance ID.
     fn check_identity(&self, member_id: &str, instance_id: Option<&str>) -> Result<(), ErrorCode> {
-        if let Some(instance_id) = instance_id {
-            match self.static_members.get(instance_id) {
-                None => return Err(ErrorCode::UnknownMemberId),
-                Some(current_id) if current_id != member_id => return Err(ErrorCode::FencedInstanceId),
-                Some(_) => {}
-            }
-        }
+        check_instance(&self.static_members, member_id, instance_id)?;
         if self.members.contains_key(member_id) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
     }
 
@@ -401,4 +401,15 @@ impl ClassicGroup {
             member.renew_session(now_ms);
         }
     }
+}
+
+/// Checks that `instance_id`, if there is one, belongs to `member_id` (KIP-345).
+pub(crate) fn check_instance(
+    static_members: &BTreeMap<String, String>,
+    member_id: &str,
+    instance_id: Option<&str>,
+) -> Result<(), ErrorCode> {
+    let Some(instance_id) = instance_id else { return Ok(()) };
+    let current_id = static_members.get(instance_id).ok_or(ErrorCode::UnknownMemberId)?;
+    if current_id == member_id { Ok(()) } else { Err(ErrorCode::FencedInstanceId) }
 }

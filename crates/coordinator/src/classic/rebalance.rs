@@ -105,15 +105,9 @@ impl ClassicGroup {
         }
         self.protocol = self.select_protocol();
         self.state = ClassicState::CompletingRebalance;
-        let leader = self.leader.clone();
-        let responses: Vec<_> = self
-            .members
-            .iter()
-            .filter(|(_, member)| member.awaiting_join.is_some())
-            .map(|(id, member)| (member.awaiting_join, self.join_response(id, Some(id) == leader.as_ref())))
-            .collect();
-        for (waiter, joined) in responses {
-            out.respond(waiter, ClassicResponse::Join(joined));
+        for (id, member) in self.members.iter().filter(|(_, member)| member.awaiting_join.is_some()) {
+            let joined = self.join_response(id, Some(id) == self.leader.as_ref());
+            out.respond(member.awaiting_join, ClassicResponse::Join(joined));
         }
         for member in self.members.values_mut() {
             member.awaiting_join = None;
@@ -145,13 +139,9 @@ impl ClassicGroup {
             return true;
         }
         let first = self.members_in_join_order().find(|(_, member)| joined(member)).map(|(id, _)| id.clone());
-        match first {
-            Some(id) => {
-                self.leader = Some(id);
-                true
-            }
-            None => false,
-        }
+        let Some(first) = first else { return false };
+        self.leader = Some(first);
+        true
     }
 
     pub(super) fn become_empty(&mut self, out: &mut Effects) {

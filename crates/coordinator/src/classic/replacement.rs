@@ -17,7 +17,7 @@ impl ClassicGroup {
     pub(super) fn replace_static(
         &mut self,
         now_ms: i64,
-        join: JoinRequest,
+        mut join: JoinRequest,
         former_id: String,
         member_id: String,
         waiter: Waiter,
@@ -25,29 +25,19 @@ impl ClassicGroup {
     ) {
         let Some(mut member) = self.members.remove(&former_id) else { return };
         let fenced = ErrorCode::FencedInstanceId;
-        out.respond(
-            member.awaiting_join.take(),
-            ClassicResponse::Join(JoinResponse::rejected(former_id.clone(), fenced)),
-        );
+        out.reject_join(member.awaiting_join.take(), former_id.clone(), fenced);
         out.respond(member.awaiting_sync.take(), ClassicResponse::Sync(Err(fenced)));
         let before = match self.take_replacement(&former_id) {
             // This static member has restarted twice, and the member ID from its first restart is not durable yet. The
             // JoinGroup request from that restart is fenced. The member's state from before both restarts is kept, so
             // that it can be restored if writing the group record fails.
             Some(previous) => {
-                out.respond(
-                    Some(previous.waiter),
-                    ClassicResponse::Join(JoinResponse::rejected(former_id.clone(), fenced)),
-                );
+                out.reject_join(Some(previous.waiter), former_id.clone(), fenced);
                 previous.before
             }
             None => Box::new(ReplacedMember { member_id: former_id.clone(), member: member.clone() }),
         };
-        member.client_id = join.client_id;
-        member.client_host = join.client_host;
-        member.session_timeout_ms = join.session_timeout_ms;
-        member.rebalance_timeout_ms = join.rebalance_timeout_ms;
-        member.protocols = join.protocols;
+        member.update(&mut join);
         member.renew_session(now_ms);
         self.members.insert(member_id.clone(), member);
         self.rename(&former_id, &member_id);
@@ -117,7 +107,7 @@ impl ClassicGroup {
         let mut joined = self.join_response(&replacement.member_id, false);
         if joined.leader == replacement.member_id {
             if replacement.can_skip_assignment {
-                joined.members = self.joined_members();
+                joined.members = self.member_records();
                 joined.skip_assignment = true;
             } else {
                 // A restarted static leader that does not support `skip_assignment` (KIP-814) gets its old member ID as

@@ -1,17 +1,14 @@
 //! Conversion between a classic group and its metadata record. The generation, members and assignments survive a
 //! restart.
 
-use std::collections::BTreeMap;
-
 use chronik_metadata::record::{GroupMember, GroupRecord};
 
 use super::member::{Member, Protocol};
 use super::{ClassicGroup, ClassicSettings, ClassicState, Effects};
 
 impl ClassicGroup {
-    /// Returns the metadata log record that stores this group and its members. The group ID and the timestamp are left
-    /// unset and are filled in when the record is written.
-    pub(super) fn to_record(&self) -> GroupRecord {
+    /// Returns the members in join order, with their metadata for the selected protocol.
+    pub(super) fn member_records(&self) -> Vec<GroupMember> {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let member = |(id, member): (&String, &Member)| GroupMember {
             member_id: id.clone(),
@@ -23,12 +20,18 @@ impl ClassicGroup {
             metadata: member.metadata(protocol),
             assignment: member.assignment.clone(),
         };
+        self.members_in_join_order().map(member).collect()
+    }
+
+    /// Returns the metadata log record that stores this group and its members. The group ID and the timestamp are left
+    /// unset and are filled in when the record is written.
+    pub(super) fn to_record(&self) -> GroupRecord {
         GroupRecord {
             protocol_type: self.protocol_type.clone(),
             generation: self.generation,
             protocol: self.protocol.clone(),
             leader: self.leader.clone(),
-            members: self.members_in_join_order().map(member).collect(),
+            members: self.member_records(),
             ..GroupRecord::default()
         }
     }
@@ -48,40 +51,32 @@ impl ClassicGroup {
     /// Restores a group from its record. Every member gets a full session timeout starting at `now_ms`.
     pub fn restore(settings: ClassicSettings, stored: &GroupRecord, now_ms: i64) -> Self {
         let protocol = stored.protocol.clone().unwrap_or_default();
-        let mut static_members = BTreeMap::new();
-        let mut members = BTreeMap::new();
-        for (index, record) in stored.members.iter().cloned().enumerate() {
-            if let Some(instance_id) = &record.instance_id {
-                static_members.insert(instance_id.clone(), record.member_id.clone());
-            }
-            let mut member = Member {
-                instance_id: record.instance_id,
-                client_id: record.client_id,
-                client_host: record.client_host,
-                session_timeout_ms: record.session_timeout_ms,
-                rebalance_timeout_ms: record.rebalance_timeout_ms,
-                protocols: vec![Protocol { name: protocol.clone(), metadata: record.metadata }],
-                assignment: record.assignment,
-                join_order: index as u64 + 1,
-                is_new: false,
-                awaiting_join: None,
-                awaiting_sync: None,
-                must_sync: false,
-                session_deadline_ms: 0,
-            };
-            member.renew_session(now_ms);
-            members.insert(record.member_id, member);
-        }
-        ClassicGroup {
-            state: if members.is_empty() { ClassicState::Empty } else { ClassicState::Stable },
+        let mut group = ClassicGroup {
+            state: if stored.members.is_empty() { ClassicState::Empty } else { ClassicState::Stable },
             protocol_type: stored.protocol_type.clone(),
             generation: stored.generation,
             protocol: stored.protocol.clone(),
             leader: stored.leader.clone(),
-            join_count: members.len() as u64,
-            members,
-            static_members,
             ..ClassicGroup::new(settings)
+        };
+        for record in &stored.members {
+            let protocols = vec![Protocol { name: protocol.clone(), metadata: record.metadata.clone() }];
+            group.restore_member(now_ms, record.clone(), protocols);
         }
+        group
+    }
+
+    pub(super) fn restore_member(&mut self, now_ms: i64, record: GroupMember, protocols: Vec<Protocol>) {
+        let member = Member {
+            instance_id: record.instance_id,
+            client_id: record.client_id,
+            client_host: record.client_host,
+            session_timeout_ms: record.session_timeout_ms,
+            rebalance_timeout_ms: record.rebalance_timeout_ms,
+            protocols,
+            assignment: record.assignment,
+            ..Member::default()
+        };
+        self.insert_member(record.member_id, member).renew_session(now_ms);
     }
 }

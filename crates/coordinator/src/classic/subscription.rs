@@ -3,27 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{CONSUMER, ClassicGroup, JoinRequest, Protocol};
-
-/// Parses the topic names of a subscription, or returns `None` if it is malformed.
-///
-/// The format is a 2-byte version, a 4-byte count, and each name with a 2-byte length, all big-endian. The
-/// version-dependent fields that follow are ignored.
-pub fn topics(subscription: &[u8]) -> Option<Vec<&str>> {
-    let (version, rest) = subscription.split_first_chunk()?;
-    if i16::from_be_bytes(*version) < 0 {
-        return None;
-    }
-    let (count, mut rest) = rest.split_first_chunk()?;
-    let count = usize::try_from(i32::from_be_bytes(*count)).ok()?;
-    let mut topics = Vec::new();
-    for _ in 0..count {
-        let (len, name) = rest.split_first_chunk()?;
-        let len = usize::try_from(i16::from_be_bytes(*len)).ok()?;
-        topics.push(std::str::from_utf8(name.get(..len)?).ok()?);
-        rest = &name[len..];
-    }
-    Some(topics)
-}
+use crate::consumer::embedded::topics;
 
 /// Returns whether a consumer subscribes to other topics in `join` than in its `former` protocols.
 pub(super) fn has_changed(former: &[Protocol], join: &JoinRequest) -> bool {

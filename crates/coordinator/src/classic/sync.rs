@@ -129,20 +129,14 @@ impl ClassicGroup {
 
     fn assign(&mut self, now_ms: i64, mut assignments: BTreeMap<String, Bytes>, out: &mut Effects) {
         self.state = ClassicState::Stable;
+        let common = self.sync_response(Bytes::new());
         for (id, member) in &mut self.members {
             member.assignment = assignments.remove(id).unwrap_or_default();
-        }
-        let responses: Vec<_> = self
-            .members
-            .values_mut()
-            .filter_map(|member| {
-                let waiter = member.awaiting_sync.take()?;
+            if let Some(waiter) = member.awaiting_sync.take() {
                 member.renew_session(now_ms);
-                Some((waiter, member.assignment.clone()))
-            })
-            .collect();
-        for (waiter, assignment) in responses {
-            out.respond(Some(waiter), ClassicResponse::Sync(Ok(self.sync_response(assignment))));
+                let response = SyncResponse { assignment: member.assignment.clone(), ..common.clone() };
+                out.respond(Some(waiter), ClassicResponse::Sync(Ok(response)));
+            }
         }
     }
 }

@@ -8,7 +8,7 @@ use chronik_protocol::types::PartitionId;
 use super::embedded::{self, EmbeddedSubscription, PartitionsByName};
 use super::member::{Member, MemberState, Subscription};
 use super::{Assignment, AssignmentWithEpochs, BrokerView, ConsumerGroup, Migration};
-use crate::classic::{CONSUMER, JoinRequest, JoinResponse, LeavingMember, SyncRequest, SyncResponse};
+use crate::classic::{CONSUMER, JoinRequest, JoinResponse, LeavingMember, SyncRequest, SyncResponse, check_instance};
 use crate::memory::{Growth, member_bytes, string_bytes};
 use crate::reason::Change;
 
@@ -116,13 +116,10 @@ impl ConsumerGroup {
     /// restart.
     fn admit_classic(&self, join: &JoinRequest) -> Result<Option<String>, ErrorCode> {
         let Some(instance_id) = &join.instance_id else { return Ok(None) };
-        match self.static_members.get(instance_id) {
-            None if join.member_id.is_empty() => Ok(None),
-            None => Err(ErrorCode::UnknownMemberId),
-            Some(current_id) if join.member_id.is_empty() => Ok(Some(current_id.clone())),
-            Some(current_id) if *current_id != join.member_id => Err(ErrorCode::FencedInstanceId),
-            Some(_) => Ok(None),
+        if join.member_id.is_empty() {
+            return Ok(self.static_members.get(instance_id).cloned());
         }
+        check_instance(&self.static_members, &join.member_id, Some(instance_id)).map(|()| None)
     }
 
     /// Handles SyncGroup from a classic member and returns its current assignment.
@@ -197,19 +194,7 @@ impl ConsumerGroup {
     pub fn leave_classic(&mut self, leaving: &[LeavingMember]) -> Vec<Result<(), ErrorCode>> {
         let mut removed = Vec::new();
         let leave = |member: &LeavingMember| {
-            let member_id = match &member.instance_id {
-                None => member.member_id.clone(),
-                Some(instance_id) => {
-                    let current_id = self.static_members.get(instance_id).ok_or(ErrorCode::UnknownMemberId)?;
-                    if !member.member_id.is_empty() && *current_id != member.member_id {
-                        return Err(ErrorCode::FencedInstanceId);
-                    }
-                    current_id.clone()
-                }
-            };
-            if !self.members.contains_key(&member_id) {
-                return Err(ErrorCode::UnknownMemberId);
-            }
+            let member_id = member.resolve(&self.static_members, &self.members)?;
             self.note_change(&member_id, Change::leaving(member), &member.reason);
             removed.push(member_id);
             Ok(())
@@ -226,13 +211,7 @@ impl ConsumerGroup {
         if self.dead {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
-        if let Some(instance_id) = instance_id {
-            match self.static_members.get(instance_id) {
-                None => return Err(ErrorCode::UnknownMemberId),
-                Some(current_id) if current_id != member_id => return Err(ErrorCode::FencedInstanceId),
-                Some(_) => {}
-            }
-        }
+        check_instance(&self.static_members, member_id, instance_id)?;
         let member = self.members.get(member_id).filter(|member| member.classic.is_some());
         let member = member.ok_or(ErrorCode::UnknownMemberId)?;
         if member.epoch == generation { Ok(member_id.to_owned()) } else { Err(ErrorCode::IllegalGeneration) }
@@ -284,11 +263,7 @@ impl Member {
 
 /// Converts an assignment from topic names to topic IDs, omitting topics that no longer exist.
 pub(super) fn to_topic_ids(view: &BrokerView, named: &PartitionsByName) -> Assignment {
-    let resolve = |(name, partitions): (&String, &_)| {
-        let partitions: &std::collections::BTreeSet<PartitionId> = partitions;
-        Some((view.topics.topic(name)?.id, partitions.clone()))
-    };
-    named.iter().filter_map(resolve).collect()
+    named.iter().filter_map(|(name, partitions)| Some((view.topics.topic(name)?.id, partitions.clone()))).collect()
 }
 
 /// Returns the assignment with `epoch` recorded as the member epoch in which each partition was assigned.

@@ -1,6 +1,9 @@
 //! Read-only descriptions of a consumer group and its members, for ConsumerGroupDescribe.
 
+use chronik_metadata::record::ConsumerMember;
+
 use super::member::{Member, partitions};
+use super::stored::to_store;
 use super::{Assignment, AssignmentWithEpochs, BrokerView, ConsumerGroup, ConsumerState};
 
 /// The description of a consumer group.
@@ -21,24 +24,8 @@ pub struct ConsumerSummary {
 /// The description of a consumer group member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerMemberSummary {
-    /// The member ID.
-    pub member_id: String,
-    /// Whether the member uses the classic protocol.
-    pub is_classic: bool,
-    /// The `group.instance.id`, if the member is static.
-    pub instance_id: Option<String>,
-    /// The member's rack, if it reported one.
-    pub rack_id: Option<String>,
-    /// The member epoch, or -2 for a static member that has left temporarily.
-    pub epoch: i32,
-    /// The client ID.
-    pub client_id: String,
-    /// The client's address.
-    pub client_host: String,
-    /// The topics that the member subscribes to by name.
-    pub subscribed_names: Vec<String>,
-    /// The member's subscription regex, if any.
-    pub subscribed_regex: Option<String>,
+    /// The member's stored state, without the group ID.
+    pub record: ConsumerMember,
     /// The partitions that the member owns, including those pending revocation.
     pub assignment: Assignment,
     /// The member's target assignment.
@@ -68,15 +55,7 @@ impl ConsumerGroup {
             assignment.entry(topic_id).or_default().extend(revoking);
         }
         ConsumerMemberSummary {
-            member_id: member_id.to_owned(),
-            is_classic: member.classic.is_some(),
-            instance_id: member.instance_id.clone(),
-            rack_id: member.rack_id.clone(),
-            epoch: member.epoch,
-            client_id: member.client_id.clone(),
-            client_host: member.client_host.clone(),
-            subscribed_names: member.subscribed_names.iter().cloned().collect(),
-            subscribed_regex: member.subscribed_regex.clone(),
+            record: to_store("", member_id.to_owned(), member),
             assignment,
             target: self.targets.get(member_id).map(|target| Assignment::clone(target)).unwrap_or_default(),
         }

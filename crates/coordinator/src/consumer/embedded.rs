@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use chronik_protocol::types::PartitionId;
 
 /// The latest known subscription version. Newer versions are parsed as this one.
@@ -32,16 +32,22 @@ pub(super) struct EmbeddedSubscription {
 /// Parses a subscription, or returns `None` if it is malformed.
 pub(super) fn parse_subscription(bytes: &[u8]) -> Option<EmbeddedSubscription> {
     let mut reader = Reader(bytes);
-    let version = reader.i16().filter(|version| *version >= 0)?.min(LAST_VERSION);
-    let count = reader.count()?;
-    let topics = (0..count).map(|_| reader.text()).collect::<Option<_>>()?;
+    let version = reader.version()?;
+    let topics = (0..reader.count()?).map(|_| reader.text().map(str::to_owned)).collect::<Option<_>>()?;
     reader.user_data()?;
     let owned = if version >= FIRST_WITH_OWNED { reader.topic_partitions()? } else { PartitionsByName::new() };
     if version >= FIRST_WITH_GENERATION {
-        reader.i32()?;
+        reader.0.try_get_i32().ok()?;
     }
     let rack_id = if version >= FIRST_WITH_RACK { reader.optional_text()? } else { None };
     Some(EmbeddedSubscription { version, topics, owned, rack_id })
+}
+
+/// Parses only the topic names at the start of a subscription, or returns `None` if they are malformed.
+pub(crate) fn topics(subscription: &[u8]) -> Option<Vec<&str>> {
+    let mut reader = Reader(subscription);
+    reader.version()?;
+    (0..reader.count()?).map(|_| reader.text()).collect()
 }
 
 /// Parses an assignment. Returns `None` if it is malformed or has user data from a custom assignor, which could not be
@@ -51,7 +57,7 @@ pub(super) fn parse_assignment(bytes: &[u8]) -> Option<PartitionsByName> {
         return Some(PartitionsByName::new());
     }
     let mut reader = Reader(bytes);
-    reader.i16().filter(|version| *version >= 0)?;
+    reader.version()?;
     let named = reader.topic_partitions()?;
     let user_data = if reader.0.is_empty() { &[][..] } else { reader.user_data()? };
     user_data.is_empty().then_some(named)
@@ -82,42 +88,35 @@ impl<'a> Reader<'a> {
         Some(taken)
     }
 
-    fn i16(&mut self) -> Option<i16> {
-        let (taken, rest) = self.0.split_first_chunk()?;
-        self.0 = rest;
-        Some(i16::from_be_bytes(*taken))
-    }
-
-    fn i32(&mut self) -> Option<i32> {
-        let (taken, rest) = self.0.split_first_chunk()?;
-        self.0 = rest;
-        Some(i32::from_be_bytes(*taken))
+    fn version(&mut self) -> Option<i16> {
+        let version = self.0.try_get_i16().ok()?;
+        (version >= 0).then_some(version.min(LAST_VERSION))
     }
 
     /// Reads an array length. Rejects a length that cannot fit in the remaining input, given that each element takes at
     /// least 2 bytes.
     fn count(&mut self) -> Option<usize> {
-        usize::try_from(self.i32()?).ok().filter(|count| *count <= self.0.len() / 2)
+        usize::try_from(self.0.try_get_i32().ok()?).ok().filter(|count| *count <= self.0.len() / 2)
     }
 
-    fn text(&mut self) -> Option<String> {
-        let len = usize::try_from(self.i16()?).ok()?;
-        Some(std::str::from_utf8(self.take(len)?).ok()?.to_owned())
+    fn text(&mut self) -> Option<&'a str> {
+        let len = usize::try_from(self.0.try_get_i16().ok()?).ok()?;
+        std::str::from_utf8(self.take(len)?).ok()
     }
 
     fn optional_text(&mut self) -> Option<Option<String>> {
         let mut ahead = Reader(self.0);
-        match ahead.i16()? {
+        match ahead.0.try_get_i16().ok()? {
             -1 => {
                 *self = ahead;
                 Some(None)
             }
-            _ => self.text().map(Some),
+            _ => Some(Some(self.text()?.to_owned())),
         }
     }
 
     fn user_data(&mut self) -> Option<&'a [u8]> {
-        match self.i32()? {
+        match self.0.try_get_i32().ok()? {
             -1 => Some(&[]),
             len => self.take(usize::try_from(len).ok()?),
         }
@@ -127,9 +126,9 @@ impl<'a> Reader<'a> {
         let mut named = PartitionsByName::new();
         for _ in 0..self.count()? {
             let name = self.text()?;
-            let partitions =
-                (0..self.count()?).map(|_| self.i32().map(PartitionId)).collect::<Option<BTreeSet<PartitionId>>>()?;
-            named.entry(name).or_default().extend(partitions);
+            let partitions: BTreeSet<_> =
+                (0..self.count()?).map(|_| self.0.try_get_i32().ok().map(PartitionId)).collect::<Option<_>>()?;
+            named.entry(name.to_owned()).or_default().extend(partitions);
         }
         Some(named)
     }

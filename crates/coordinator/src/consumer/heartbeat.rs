@@ -223,13 +223,7 @@ impl ConsumerGroup {
             };
         };
         let Some(current_id) = self.static_members.get(instance_id) else {
-            return match request.is_join() {
-                true => Ok(None),
-                false => Err(ConsumerGroupError::new(
-                    ErrorCode::UnknownMemberId,
-                    format!("instance ID {instance_id} is not a member of the group"),
-                )),
-            };
+            return if request.is_join() { Ok(None) } else { Err(unknown_instance(instance_id)) };
         };
         let Some(current) = self.members.get(current_id) else { return Err(unknown_member(current_id)) };
         match (*current_id == request.member_id, request.is_join()) {
@@ -249,10 +243,7 @@ impl ConsumerGroup {
                      first"
                 ),
             )),
-            (false, false) => Err(ConsumerGroupError::new(
-                ErrorCode::FencedInstanceId,
-                format!("this member is fenced because instance ID {instance_id} belongs to member {current_id}"),
-            )),
+            (false, false) => Err(fenced_instance(instance_id, current_id)),
         }
     }
 
@@ -337,6 +328,16 @@ fn updated(mut subscription: Subscription, request: &Heartbeat) -> Subscription 
 
 pub(super) fn unknown_member(member_id: &str) -> ConsumerGroupError {
     ConsumerGroupError::new(ErrorCode::UnknownMemberId, format!("member {member_id} is not in the group"))
+}
+
+pub(super) fn unknown_instance(instance_id: &str) -> ConsumerGroupError {
+    let message = format!("instance ID {instance_id} is not a member of the group");
+    ConsumerGroupError::new(ErrorCode::UnknownMemberId, message)
+}
+
+pub(super) fn fenced_instance(instance_id: &str, current_id: &str) -> ConsumerGroupError {
+    let message = format!("this member is fenced because instance ID {instance_id} belongs to member {current_id}");
+    ConsumerGroupError::new(ErrorCode::FencedInstanceId, message)
 }
 
 /// Checks the request's member epoch. The previous epoch is also accepted, because the response with the new epoch may

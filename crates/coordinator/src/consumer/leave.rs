@@ -1,30 +1,19 @@
 //! Removal of consumer group members, and tracking of partition ownership.
 
-use chronik_protocol::error::ErrorCode;
-
-use super::heartbeat::{STATIC_LEAVE_EPOCH, unknown_member};
+use super::heartbeat::{STATIC_LEAVE_EPOCH, fenced_instance, unknown_instance, unknown_member};
 use super::member::{Member, MemberState};
 use super::{ConsumerGroup, ConsumerGroupError, Heartbeat, HeartbeatResult};
 use crate::reason::Change;
 
 impl ConsumerGroup {
     pub(super) fn leave(&mut self, request: &Heartbeat) -> Result<HeartbeatResult, ConsumerGroupError> {
-        let member_id = match &request.instance_id {
-            None => request.member_id.clone(),
-            Some(instance_id) => match self.static_members.get(instance_id) {
-                None => {
-                    let message = format!("instance ID {instance_id} is not a member of the group");
-                    return Err(ConsumerGroupError::new(ErrorCode::UnknownMemberId, message));
-                }
-                Some(current_id) if *current_id != request.member_id => {
-                    let message = format!(
-                        "this member is fenced because instance ID {instance_id} belongs to member {current_id}"
-                    );
-                    return Err(ConsumerGroupError::new(ErrorCode::FencedInstanceId, message));
-                }
-                Some(current_id) => current_id.clone(),
-            },
-        };
+        let member_id = request.member_id.clone();
+        if let Some(instance_id) = &request.instance_id {
+            let current_id = self.static_members.get(instance_id).ok_or_else(|| unknown_instance(instance_id))?;
+            if *current_id != member_id {
+                return Err(fenced_instance(instance_id, current_id));
+            }
+        }
         if !self.members.contains_key(&member_id) {
             return Err(unknown_member(&member_id));
         }

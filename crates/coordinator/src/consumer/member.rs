@@ -10,26 +10,18 @@ use super::{Assignment, AssignmentWithEpochs};
 use crate::memory::{protocol_bytes, string_bytes};
 
 /// A member's progress in reconciling with its target assignment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MemberState {
     /// The member has its whole target assignment for its epoch.
-    Stable,
+    #[default]
+    Stable = 0,
     /// The member must revoke partitions and has not acknowledged that yet.
-    UnrevokedPartitions,
+    UnrevokedPartitions = 1,
     /// The member is waiting for other members to release partitions in its target assignment.
-    UnreleasedPartitions,
+    UnreleasedPartitions = 2,
 }
 
 impl MemberState {
-    /// Returns the state's numeric value, which is the same as in Kafka.
-    pub fn number(self) -> i32 {
-        match self {
-            MemberState::Stable => 0,
-            MemberState::UnrevokedPartitions => 1,
-            MemberState::UnreleasedPartitions => 2,
-        }
-    }
-
     /// Returns the state with this numeric value. An unknown value maps to `UnreleasedPartitions`, so the member is
     /// reconciled again.
     pub fn from_number(number: i32) -> Self {
@@ -41,7 +33,7 @@ impl MemberState {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Member {
     pub subscription: Subscription,
     /// The cached result of [`Subscription::memory_bytes`].
@@ -87,26 +79,11 @@ impl std::ops::Deref for Member {
 
 impl Member {
     pub fn new(subscription: Subscription) -> Self {
-        Member {
-            subscription_bytes: subscription.memory_bytes(),
-            subscription,
-            epoch: 0,
-            previous_epoch: 0,
-            state: MemberState::Stable,
-            assigned: AssignmentWithEpochs::new(),
-            revoking: AssignmentWithEpochs::new(),
-            session_deadline_ms: 0,
-            rebalance_deadline_ms: None,
-        }
+        Member { subscription_bytes: subscription.memory_bytes(), subscription, ..Member::default() }
     }
 
     pub fn has_reached(&self, target_epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == target_epoch
-    }
-
-    /// Returns the subscription regex, or `None` if it is unset or empty.
-    pub fn pattern(&self) -> Option<&str> {
-        self.subscription.pattern()
     }
 
     /// Returns the epoch in which a partition was assigned to the member, or `None` if it is neither assigned nor

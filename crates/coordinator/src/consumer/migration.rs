@@ -3,7 +3,7 @@
 //! A classic group is upgraded when the first consumer protocol member joins, and its members continue as classic
 //! members. The group is downgraded when only classic members remain.
 
-use chronik_metadata::record::ClassicMembership;
+use chronik_metadata::record::{ClassicMembership, GroupMember};
 use chronik_protocol::error::ErrorCode;
 
 use super::classic_members::{to_topic_ids, with_assignment_epoch};
@@ -68,29 +68,27 @@ impl ConsumerGroup {
     }
 
     fn add_classic_member(&mut self, view: &BrokerView, epoch: i32, migrating: MigratingMember) -> Option<()> {
-        let parsed = embedded::parse_subscription(&migrating.protocols.first()?.metadata)?;
-        let assigned = to_topic_ids(view, &embedded::parse_assignment(&migrating.assignment)?);
+        let MigratingMember { record, protocols } = migrating;
+        let parsed = embedded::parse_subscription(&protocols.first()?.metadata)?;
+        let assigned = to_topic_ids(view, &embedded::parse_assignment(&record.assignment)?);
         let subscription = Subscription {
-            instance_id: migrating.instance_id,
+            instance_id: record.instance_id,
             rack_id: parsed.rack_id,
-            client_id: migrating.client_id,
-            client_host: migrating.client_host,
-            rebalance_timeout_ms: migrating.rebalance_timeout_ms,
+            client_id: record.client_id,
+            client_host: record.client_host,
+            rebalance_timeout_ms: record.rebalance_timeout_ms,
             subscribed_names: parsed.topics.into(),
-            classic: Some(ClassicMembership {
-                session_timeout_ms: migrating.session_timeout_ms,
-                protocols: migrating.protocols,
-            }),
+            classic: Some(ClassicMembership { session_timeout_ms: record.session_timeout_ms, protocols }),
             ..Subscription::default()
         };
         let member = Member {
             epoch,
             previous_epoch: epoch,
             assigned: with_assignment_epoch(epoch, &assigned),
-            session_deadline_ms: view.now_ms + i64::from(migrating.session_timeout_ms),
+            session_deadline_ms: view.now_ms + i64::from(record.session_timeout_ms),
             ..Member::new(subscription)
         };
-        let member_id = migrating.member_id;
+        let member_id = record.member_id;
         if let Some(instance_id) = &member.instance_id {
             self.static_members.insert(instance_id.clone(), member_id.clone());
         }
@@ -134,15 +132,16 @@ impl ConsumerGroup {
         let classic = member.classic.clone()?;
         let target = self.targets.get(member_id).cloned().unwrap_or_default();
         let subscription = classic.protocols.first().map(|protocol| protocol.metadata.clone()).unwrap_or_default();
-        Some(MigratingMember {
+        let record = GroupMember {
             member_id: member_id.to_owned(),
             instance_id: member.instance_id.clone(),
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
             session_timeout_ms: classic.session_timeout_ms,
             rebalance_timeout_ms: member.rebalance_timeout_ms,
-            protocols: classic.protocols,
             assignment: self.embedded_assignment(view, &subscription, &target),
-        })
+            metadata: subscription,
+        };
+        Some(MigratingMember { record, protocols: classic.protocols })
     }
 }

@@ -9,7 +9,7 @@ mod assignor;
 mod classic_members;
 mod commit;
 mod describe;
-mod embedded;
+pub(crate) mod embedded;
 mod heartbeat;
 mod leave;
 mod member;

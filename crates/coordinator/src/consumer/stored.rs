@@ -85,7 +85,7 @@ impl ConsumerGroup {
     }
 }
 
-fn to_store(group_id: &str, member_id: String, member: &Member) -> ConsumerMember {
+pub(super) fn to_store(group_id: &str, member_id: String, member: &Member) -> ConsumerMember {
     ConsumerMember {
         group_id: group_id.to_owned(),
         member_id,
@@ -100,7 +100,7 @@ fn to_store(group_id: &str, member_id: String, member: &Member) -> ConsumerMembe
         classic: member.classic.clone(),
         epoch: member.epoch,
         previous_epoch: member.previous_epoch,
-        state: member.state.number(),
+        state: member.state as i32,
         assigned: owned_to_store(&member.assigned),
         revoking: owned_to_store(&member.revoking),
     }

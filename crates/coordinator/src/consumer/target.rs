@@ -3,6 +3,7 @@
 //! The cost grows with the number of members, topics and regexes, and can reach seconds. The computation therefore
 //! works on a snapshot of the group, so that the caller can run it on another thread while the group serves requests.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -204,14 +205,8 @@ impl ConsumerGroup {
             *votes.entry(name).or_default() += 1;
         }
         let offered = |name: &str| view.settings.assignors.iter().copied().find(|assignor| assignor.name() == name);
-        let mut best: Option<(Assignor, usize)> = None;
-        for (name, count) in votes {
-            if let Some(assignor) = offered(name)
-                && best.is_none_or(|(_, best_count)| count > best_count)
-            {
-                best = Some((assignor, count));
-            }
-        }
+        let candidates = votes.into_iter().filter_map(|(name, count)| Some((offered(name)?, count)));
+        let best = candidates.min_by_key(|(_, count)| Reverse(*count));
         best.map(|(assignor, _)| assignor).or(view.settings.assignors.first().copied()).unwrap_or(Assignor::Uniform)
     }
 }

@@ -4,7 +4,9 @@ use chronik_metadata::Record;
 use chronik_metadata::budget::owner_limit;
 use chronik_metadata::controller::Entry;
 use chronik_metadata::error::TransactionError;
-use chronik_metadata::image::{OpenTransaction, Producer, TRANSACTION_PARTITION_BYTES, TransactionalId, group_bytes};
+use chronik_metadata::image::{
+    OpenTransaction, Producer, TRANSACTION_PARTITION_BYTES, TransactionalId, group_bytes, is_restoring,
+};
 use chronik_metadata::record::{ExtendTransaction, PendingOffset, TopicPartitions};
 use chronik_metadata::request::{StageOffsets, TransactionResult, TransactionVersion};
 use chronik_protocol::types::{PartitionId, PartitionKey, TopicId};
@@ -33,6 +35,11 @@ pub(super) fn add_partitions(
     let mut added = Vec::new();
     for &(topic_id, index) in partitions {
         entry.image().partition(topic_id, index).ok_or(TransactionError::UnknownPartition(topic_id, index))?;
+        if let Some(topic) = entry.image().topic_by_id(topic_id)
+            && is_restoring(entry.image().topic_configs(topic.name()))
+        {
+            return Err(TransactionError::Restoring(topic.name().to_owned()));
+        }
         let key = PartitionKey { topic_id, index };
         if !state.open().is_some_and(|open| open.includes(key)) {
             added.push(key);

@@ -72,7 +72,8 @@ fn create(entry: &mut Entry<'_>, settings: &TransactionSettings, request: &InitP
 
 /// Returns a new producer ID at epoch 0, and appends the record that allocates it.
 fn allocate(image: &Image, records: &mut Vec<Record>) -> Producer {
-    let (id, broker_id) = (image.next_producer_id(), image.controller().map_or(-1, |id| id.0));
+    let id = image.next_producer_id();
+    let broker_id = image.controller().map_or(-1, |id| id.0);
     records.push(Record::ProducerIds(ProducerIds { broker_id, next_producer_id: id.saturating_add(1) }));
     Producer { id, epoch: 0 }
 }

@@ -1,4 +1,4 @@
-//! The rules of the transaction coordinator (KIP-98, KIP-360, KIP-890, decision 0052).
+//! The rules of the transaction coordinator (KIP-98, KIP-360, KIP-890, `docs/decisions/transactions.md`).
 //!
 //! The state is in the metadata image, and this module keeps none. The active controller calls [`handle`] and
 //! [`Timers::tick`], which read its pending image and add records to one [`Entry`]. Partition leaders call [`verify`],
@@ -69,9 +69,6 @@ fn run(
     operation: &TransactionOperation,
     receipt: Option<Receipt>,
 ) -> TransactionResult {
-    if !entry.image().supports_transactions() {
-        return Err(TransactionError::Unsupported);
-    }
     if let Some(receipt) = receipt.filter(|_| !is_injected(Fault::StaleCoordinatorAccepted)) {
         check_receipt(entry.image(), operation, receipt)?;
     }
@@ -92,7 +89,7 @@ fn run(
     }
 }
 
-/// Rejects a request that its client may have abandoned and repeated since (decision 0066).
+/// Rejects a request that its client may have abandoned and repeated since (`docs/decisions/failover.md`).
 fn check_receipt(image: &Image, operation: &TransactionOperation, receipt: Receipt) -> Result<(), TransactionError> {
     let id = operation.transactional_id().filter(|id| !id.is_empty()).ok_or(TransactionError::EmptyId)?;
     if !receipt.arrival.still_coordinates(image, id) {

@@ -16,7 +16,7 @@ const SCAN_INTERVAL_MS: u64 = 2_000;
 /// The current time on the controller's two clocks, in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
-    /// The time that the cluster agrees on (decision 0048).
+    /// The time that the cluster agrees on (`docs/decisions/metadata.md`).
     pub wall_ms: i64,
     /// The monotonic time.
     pub monotonic_ms: u64,

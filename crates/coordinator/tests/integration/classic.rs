@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use chronik_coordinator::{ClassicGroup, ClassicSettings, ClassicState, Effects, JoinRequest, MigratingMember};
+use chronik_metadata::record::GroupMember;
 use chronik_protocol::error::ErrorCode;
 
 use crate::common::*;
@@ -487,18 +488,17 @@ fn static_member_can_rejoin_full_group() {
 #[test]
 fn protocol_selection_scales_to_large_groups() {
     let member = |number: usize| MigratingMember {
-        member_id: format!("m{number}"),
-        instance_id: None,
-        client_id: "client".into(),
-        client_host: "/127.0.0.1".into(),
-        session_timeout_ms: SESSION_MS,
-        rebalance_timeout_ms: REBALANCE_MS,
+        record: GroupMember {
+            member_id: format!("m{number}"),
+            session_timeout_ms: SESSION_MS,
+            rebalance_timeout_ms: REBALANCE_MS,
+            ..GroupMember::default()
+        },
         protocols: {
             let own = (0..1_000).map(|own| format!("own-{own}-of-{}", number % 2));
             let names: Vec<_> = own.chain(["shared".to_owned()]).collect();
             protocols(&names.iter().map(String::as_str).collect::<Vec<_>>())
         },
-        assignment: Bytes::new(),
     };
     let members = (0..1_000).map(member).collect();
     let group = ClassicGroup::from_downgrade(SETTINGS, 0, 1, members, &mut Effects::default());

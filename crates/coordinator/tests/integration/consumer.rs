@@ -103,7 +103,7 @@ fn member_that_does_not_revoke_in_time_is_removed() {
     b.heartbeat(&mut fixture).expect("heartbeat should succeed");
     a.heartbeat(&mut fixture).expect("heartbeat should succeed");
     // One of `a` and `b` must revoke a partition for the new member. In this test it never acknowledges the revocation.
-    let slow = if fixture.member("a").expect("member should be in the group").epoch < 4 { "a" } else { "b" };
+    let slow = if fixture.member("a").expect("member should be in the group").record.epoch < 4 { "a" } else { "b" };
     let beats = i64::from(REBALANCE_MS) / 10_000;
     for beat in 1..=beats {
         let removed = fixture.advance(10_000);

@@ -101,8 +101,8 @@ fn consumer_member_shares_partitions_with_classic_members() {
     let (mut fixture, a, b, c) = mixed();
     let counts = [a.owned_names(&fixture).len(), b.owned_names(&fixture).len(), c.owned_names(&fixture).len()];
     assert_eq!((counts.iter().sum::<usize>(), counts.iter().min()), (4, Some(&1)));
-    assert!(fixture.member("a").expect("member should be in the group").is_classic);
-    assert!(!fixture.member("c").expect("member should be in the group").is_classic);
+    assert!(fixture.member("a").expect("member should be in the group").record.classic.is_some());
+    assert!(fixture.member("c").expect("member should be in the group").record.classic.is_none());
     assert!(c.epoch > GENERATION, "epoch {} should be above the last classic generation", c.epoch);
 }
 
@@ -354,5 +354,5 @@ fn rejoin_timeout_is_cancelled_when_member_upgrades() {
         b.heartbeat(&mut fixture).expect("heartbeat should succeed");
         c.heartbeat(&mut fixture).expect("heartbeat should succeed");
     }
-    assert!(!fixture.member("a").expect("member should be in the group").is_classic);
+    assert!(fixture.member("a").expect("member should be in the group").record.classic.is_none());
 }

@@ -4,11 +4,11 @@ use chronik_coordinator::transaction::{Marker, Resolution, due_markers, is_after
 use chronik_metadata::error::GroupError;
 use chronik_metadata::error::TransactionError::*;
 use chronik_metadata::image::{MAX_ENDED_TRANSACTIONS, Producer};
-use chronik_metadata::record::{FeatureLevel, QuorumMember, TopicPartitions};
+use chronik_metadata::record::{QuorumMember, TopicPartitions};
 use chronik_metadata::request::TransactionOperation::{Abort, Init, ReportMarkers};
 use chronik_metadata::request::TransactionVersion::{V1, V2};
 use chronik_metadata::request::*;
-use chronik_metadata::{Record, features, snapshot};
+use chronik_metadata::{features, snapshot};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::transaction_fixture::*;
@@ -33,7 +33,7 @@ fn due(cluster: &Cluster, producer: Producer, last_marker: i32) -> Vec<(i16, i32
 }
 
 #[test]
-fn init_validates_its_request_and_the_feature_level() {
+fn init_validates_its_request() {
     let mut cluster = Cluster::new();
     assert_eq!(cluster.run(init("", None)), Err(EmptyId));
     for timeout_ms in [0, 900_001] {
@@ -43,9 +43,6 @@ fn init_validates_its_request_and_the_feature_level() {
         );
     }
     assert_eq!(cluster.image().finalized_level(features::TRANSACTION_VERSION), 2);
-    cluster.append(&[Record::FeatureLevel(FeatureLevel { level: 0 })]);
-    assert_eq!(cluster.run(init("x", None)), Err(Unsupported));
-    assert_eq!(cluster.image().finalized_level(features::TRANSACTION_VERSION), 0);
 }
 
 #[test]

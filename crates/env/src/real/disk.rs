@@ -7,13 +7,15 @@ use std::num::NonZero;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock, mpsc};
 use std::thread;
 
 use rustix::fs::{FallocateFlags, FlockOperation};
 use rustix::io::Errno;
+use tokio::runtime::Handle;
 
 use crate::fs::{Dir, DirEntry, DirLock, Disk, File, OpenMode, Space};
+use crate::task::debug_assert_may_block;
 
 /// The maximum number of buffers in a vectored write whose `IoSlice`s are kept on the stack. A write with more buffers
 /// needs one heap allocation.
@@ -48,7 +50,7 @@ impl Disk for RealDisk {
             OpenMode::Create => drop(options.write(true).create(true).truncate(false)),
             OpenMode::CreateNew => drop(options.write(true).create_new(true)),
         }
-        Ok(Arc::new(RealFile(options.open(path)?)))
+        Ok(Arc::new(RealFile(Some(options.open(path)?))))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
@@ -60,14 +62,17 @@ impl Disk for RealDisk {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
+        debug_assert_may_block();
         fs::remove_file(path)
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        debug_assert_may_block();
         fs::remove_dir_all(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        debug_assert_may_block();
         fs::rename(from, to)
     }
 
@@ -198,6 +203,7 @@ struct RealDir(StdFile);
 
 impl Dir for RealDir {
     fn sync(&self) -> io::Result<()> {
+        debug_assert_may_block();
         self.0.sync_all().map_err(io::Error::other)
     }
 }
@@ -245,19 +251,45 @@ impl DirLock for RealLock {
     }
 }
 
-struct RealFile(StdFile);
+/// The queue of the thread that closes unlinked files. The open file limit bounds its length.
+static CLOSER: LazyLock<mpsc::Sender<StdFile>> = LazyLock::new(|| {
+    let (sender, files) = mpsc::channel();
+    // If the thread cannot be created, sending fails, and the sender closes the file.
+    drop(thread::Builder::new().name("closer".to_owned()).spawn(move || files.into_iter().for_each(drop)));
+    sender
+});
+
+struct RealFile(Option<StdFile>);
+
+impl RealFile {
+    fn file(&self) -> &StdFile {
+        self.0.as_ref().expect("only `drop` takes the file")
+    }
+}
+
+impl Drop for RealFile {
+    /// Keeps async threads from closing an unlinked file. The last close frees its blocks, which takes 300 ms per GiB.
+    fn drop(&mut self) {
+        if Handle::try_current().is_ok()
+            && matches!(self.is_linked(), Ok(false))
+            && let Some(file) = self.0.take()
+        {
+            drop(CLOSER.send(file));
+        }
+    }
+}
 
 impl File for RealFile {
     #[cfg(target_os = "linux")]
     fn prefetch(&self, offset: u64, len: usize) {
         // The error is ignored because the read-ahead call is only a hint. Without it, the reads are merely slower.
-        _ = rustix::fs::fadvise(&self.0, offset, NonZero::new(len as u64), rustix::fs::Advice::WillNeed);
+        _ = rustix::fs::fadvise(self.file(), offset, NonZero::new(len as u64), rustix::fs::Advice::WillNeed);
     }
 
     #[cfg(target_os = "linux")]
     fn is_cached(&self, offset: u64) -> bool {
         let flags = rustix::io::ReadWriteFlags::NOWAIT;
-        rustix::io::preadv2(&self.0, &mut [io::IoSliceMut::new(&mut [0])], offset, flags) != Err(Errno::AGAIN)
+        rustix::io::preadv2(self.file(), &mut [io::IoSliceMut::new(&mut [0])], offset, flags) != Err(Errno::AGAIN)
     }
 
     /// Returns the creation time in nanoseconds. The inode number is unsuitable, because a restored file often reuses
@@ -265,19 +297,19 @@ impl File for RealFile {
     #[cfg(target_os = "linux")]
     fn identity(&self) -> Option<u64> {
         use rustix::fs::{AtFlags, StatxFlags};
-        let stat = rustix::fs::statx(&self.0, "", AtFlags::EMPTY_PATH, StatxFlags::BTIME).ok()?;
+        let stat = rustix::fs::statx(self.file(), "", AtFlags::EMPTY_PATH, StatxFlags::BTIME).ok()?;
         let created_ns =
             (stat.stx_btime.tv_sec as u64).wrapping_mul(1_000_000_000).wrapping_add(stat.stx_btime.tv_nsec.into());
         (stat.stx_mask & StatxFlags::BTIME.bits() != 0).then_some(created_ns)
     }
 
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
-        Some(self.0.as_fd())
+        Some(self.file().as_fd())
     }
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         loop {
-            match self.0.read_at(buf, offset) {
+            match self.file().read_at(buf, offset) {
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 result => return result,
             }
@@ -290,23 +322,24 @@ impl File for RealFile {
             for (slice, part) in slices.iter_mut().zip(parts) {
                 *slice = IoSlice::new(part);
             }
-            write_slices(&self.0, &mut slices[..parts.len()], offset)
+            write_slices(self.file(), &mut slices[..parts.len()], offset)
         } else {
             let mut slices: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
-            write_slices(&self.0, &mut slices, offset)
+            write_slices(self.file(), &mut slices, offset)
         }
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file().metadata()?.len())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        self.file().set_len(len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        debug_assert_may_block();
+        self.file().sync_data()
     }
 
     fn is_linked(&self) -> io::Result<bool> {
@@ -315,13 +348,13 @@ impl File for RealFile {
         #[cfg(target_os = "linux")]
         {
             use rustix::fs::{AtFlags, StatxFlags};
-            if let Ok(stat) = rustix::fs::statx(&self.0, "", AtFlags::EMPTY_PATH, StatxFlags::NLINK)
+            if let Ok(stat) = rustix::fs::statx(self.file(), "", AtFlags::EMPTY_PATH, StatxFlags::NLINK)
                 && stat.stx_mask & StatxFlags::NLINK.bits() != 0
             {
                 return Ok(stat.stx_nlink > 0);
             }
         }
-        Ok(self.0.metadata()?.nlink() > 0)
+        Ok(self.file().metadata()?.nlink() > 0)
     }
 }
 

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 
 use super::{Options, usage};
 use crate::net::BoxFuture;
-use crate::task::{Job, Pool, Tasks, Usage};
+use crate::task::{IS_WORKER, Job, Pool, Tasks, Usage};
 
 /// The production executor. Dropping it without calling [`RealTasks::shutdown`] stops the threads but does not wait for
 /// them to exit.
@@ -51,9 +51,10 @@ impl RealTasks {
     /// stopped.
     pub fn start(options: &Options) -> io::Result<Self> {
         let mut running = ThreadHandles::default();
-        let workers = (0..options.workers.max(1))
+        let workers: Vec<_> = (0..options.workers.max(1))
             .map(|n| start_runtime(format!("worker-{n}"), &mut running))
             .collect::<io::Result<_>>()?;
+        workers.iter().for_each(|worker| drop(worker.spawn(async { IS_WORKER.set(true) })));
         let control = start_runtime("control".to_owned(), &mut running)?;
         let handshake = start_runtime("handshake".to_owned(), &mut running)?;
         let bulk: Vec<_> = (0..(options.workers / 2).max(1))

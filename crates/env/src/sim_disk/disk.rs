@@ -198,7 +198,7 @@ impl Inner {
     /// Applies fault injection to a call. Returns the injected error, or `Ok(Some(_))` if the call must report success
     /// without doing anything.
     pub(super) fn check_fault(&mut self, call: DiskCall, path: &Path) -> io::Result<Option<Failure>> {
-        match self.faults.next_fault(call, path, &mut self.rng) {
+        match self.faults.next_fault(call, path) {
             None => Ok(None),
             Some(failure) => match failure.error() {
                 Some(error) => Err(error),

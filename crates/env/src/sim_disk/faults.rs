@@ -1,10 +1,7 @@
-//! Fault injection for the simulated disk: rules that fail specific calls in tests, and random fault rates for
-//! simulations.
+//! Fault injection for the simulated disk: rules that fail specific calls.
 
 use std::io;
 use std::path::Path;
-
-use super::rng::Rng;
 
 /// The `errno` value for a device I/O error on Linux and macOS.
 const EIO: i32 = 5;
@@ -62,30 +59,16 @@ pub struct FaultRule {
     pub failure: Failure,
 }
 
-/// The probabilities of random faults, in parts per million of calls.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FaultRates {
-    /// The probability that a read fails with `EIO`.
-    pub read_error_ppm: u32,
-    /// The probability that a write or resize fails with `EIO`.
-    pub write_error_ppm: u32,
-    /// The probability that a file or directory sync fails with `EIO`.
-    pub sync_error_ppm: u32,
-    /// The probability that a sync reports success but makes nothing durable.
-    pub lying_sync_ppm: u32,
-}
-
 #[derive(Clone, Debug, Default)]
 pub(super) struct Faults {
     pub(super) rules: Vec<FaultRule>,
-    pub(super) rates: FaultRates,
     /// Whether a call has returned an injected error since the last crash.
     pub(super) has_failed_call: bool,
 }
 
 impl Faults {
     /// Returns the fault to inject into this call, if any, and updates the counters of the matching rules.
-    pub(super) fn next_fault(&mut self, call: DiskCall, path: &Path, rng: &mut Rng) -> Option<Failure> {
+    pub(super) fn next_fault(&mut self, call: DiskCall, path: &Path) -> Option<Failure> {
         let mut injected = None;
         for rule in &mut self.rules {
             if rule.call != call || rule.times == 0 || !path.to_string_lossy().contains(&rule.path_contains) {
@@ -98,24 +81,8 @@ impl Faults {
                 injected = Some(rule.failure);
             }
         }
-        let fault = injected.or_else(|| self.random_fault(call, rng));
-        self.has_failed_call |= fault.and_then(Failure::error).is_some();
-        fault
-    }
-
-    fn random_fault(&self, call: DiskCall, rng: &mut Rng) -> Option<Failure> {
-        let rates = &self.rates;
-        match call {
-            DiskCall::Read => rng.with_probability(rates.read_error_ppm).then_some(Failure::Eio),
-            DiskCall::Write => rng.with_probability(rates.write_error_ppm).then_some(Failure::Eio),
-            DiskCall::SyncData | DiskCall::SyncDir if rng.with_probability(rates.lying_sync_ppm) => {
-                Some(Failure::LyingSync)
-            }
-            DiskCall::SyncData | DiskCall::SyncDir => {
-                rng.with_probability(rates.sync_error_ppm).then_some(Failure::Eio)
-            }
-            DiskCall::Open | DiskCall::OpenDir | DiskCall::Inspect | DiskCall::Entry => None,
-        }
+        self.has_failed_call |= injected.and_then(Failure::error).is_some();
+        injected
     }
 }
 

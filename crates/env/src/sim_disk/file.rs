@@ -45,8 +45,7 @@ impl SimFile {
     }
 
     fn next_fault(&self, call: DiskCall, inner: &mut Inner) -> Option<Failure> {
-        let Inner { faults, rng, .. } = inner;
-        faults.next_fault(call, &self.path, rng)
+        inner.faults.next_fault(call, &self.path)
     }
 
     fn overlaps_bad_page(&self, inner: &Inner, offset: u64, len: u64) -> bool {

@@ -8,6 +8,7 @@ use parking_lot::{Condvar, MutexGuard};
 
 use super::faults::DiskCall;
 use super::{Inner, SimDisk};
+use crate::task::debug_assert_may_block;
 
 /// A guard that blocks new disk calls of one category on matching paths, before they take effect, until it is dropped.
 ///
@@ -61,6 +62,9 @@ impl SimDisk {
     /// Waits until no test is pausing this kind of disk call on `path`, then locks the simulated disk and returns the
     /// lock guard. A pause that begins after the call has started does not affect it.
     pub(super) fn admit(&self, call: DiskCall, path: &Path) -> MutexGuard<'_, Inner> {
+        if matches!(call, DiskCall::Entry | DiskCall::SyncData | DiskCall::SyncDir) {
+            debug_assert_may_block();
+        }
         let mut inner = self.0.lock();
         let newest = inner.last_gate;
         let is_match = |gate: &&mut ClosedGate| {

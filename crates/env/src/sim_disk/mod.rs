@@ -51,7 +51,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 pub use crash_mode::{CrashMode, PAGE, SECTOR};
-pub use faults::{DiskCall, Failure, FaultRates, FaultRule};
+pub use faults::{DiskCall, Failure, FaultRule};
 pub use gate::Gate;
 pub use history::{History, Replay};
 pub use op::{Inode, Op, ROOT};
@@ -172,21 +172,14 @@ impl SimDisk {
         self.0.lock().faults.rules.iter().filter(|rule| rule.times > 0).count()
     }
 
-    /// Removes all fault injection rules and resets the random fault rates to zero.
+    /// Removes all fault injection rules.
     pub fn clear_faults(&self) {
-        let mut inner = self.0.lock();
-        inner.faults.rules.clear();
-        inner.faults.rates = FaultRates::default();
+        self.0.lock().faults.rules.clear();
     }
 
-    /// Returns whether a fault rule or a random fault has made a call fail since the last [`SimDisk::crash`].
+    /// Returns whether a fault rule has made a call fail since the last [`SimDisk::crash`].
     pub fn has_failed_call(&self) -> bool {
         self.0.lock().faults.has_failed_call
-    }
-
-    /// Sets the probabilities of random faults.
-    pub fn set_fault_rates(&self, rates: FaultRates) {
-        self.0.lock().faults.rates = rates;
     }
 
     /// Sets the disk capacity in bytes. If it is less than the space in use, files cannot grow until enough space is

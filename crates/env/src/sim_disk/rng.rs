@@ -25,9 +25,4 @@ impl Rng {
     pub(super) fn next_bool(&mut self) -> bool {
         self.next() & 1 == 1
     }
-
-    /// Returns `true` with a probability of `ppm` parts per million.
-    pub(super) fn with_probability(&mut self, ppm: u32) -> bool {
-        ppm > 0 && self.below(1_000_000) < u64::from(ppm)
-    }
 }

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use chronik_env::Env;
-use chronik_env::fs::Disk;
+use chronik_env::fs::{Disk, OpenMode};
 use chronik_env::net::{ListenOptions, Stream};
 use chronik_env::real::{self, Options, RealDisk, RealTasks};
 use chronik_env::task::{Pool, Tasks};
@@ -43,6 +43,47 @@ fn tasks_run_on_the_requested_thread() {
     env.tasks.run_blocking(Box::new(move || sender.send(("blocking", thread_name())).unwrap()));
     assert!(receiver.recv_timeout(TEST_TIMEOUT).unwrap().1.starts_with("blocking-"));
     assert_eq!(tasks.run(async { thread_name() }), Some("control".to_owned()));
+    tasks.shutdown();
+}
+
+#[test]
+fn debug_build_panics_if_a_worker_unlinks_renames_or_syncs() {
+    let calls: [fn(); 5] = [
+        || drop(RealDisk.remove_file("".as_ref())),
+        || drop(RealDisk.remove_dir_all("".as_ref())),
+        || drop(RealDisk.rename("".as_ref(), "".as_ref())),
+        || drop(RealDisk.sync_dir("/dev".as_ref())),
+        || drop(RealDisk.open("/dev/null".as_ref(), OpenMode::Read).unwrap().sync_data()),
+    ];
+    let (_, tasks) = start();
+    for call in calls {
+        call();
+        let (sender, panicked) = mpsc::channel();
+        tasks.spawn_on(1, Box::pin(async move { sender.send(std::panic::catch_unwind(call).is_err()).unwrap() }));
+        assert_eq!(panicked.recv_timeout(TEST_TIMEOUT).unwrap(), cfg!(debug_assertions));
+    }
+    tasks.shutdown();
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn unlinked_file_that_a_worker_drops_is_closed_by_another_thread() {
+    let name = format!("chronik-env-unlinked-{}", std::process::id());
+    let path = std::env::temp_dir().join(&name);
+    let file = RealDisk.open(&path, OpenMode::Create).unwrap();
+    RealDisk.remove_file(&path).unwrap();
+    let (_, tasks) = start();
+    tasks.spawn_on(0, Box::pin(async move { drop(file) }));
+
+    let list = |dir: &str| std::fs::read_dir(dir).unwrap().flatten().map(|entry| entry.path());
+    let is_open = || list("/proc/self/fd").flat_map(std::fs::read_link).any(|to| to.to_string_lossy().contains(&name));
+    let deadline = std::time::Instant::now() + TEST_TIMEOUT;
+    while is_open() {
+        assert!(std::time::Instant::now() < deadline, "the file should be closed");
+        thread::yield_now();
+    }
+    let mut threads = list("/proc/self/task").flat_map(|task| std::fs::read_to_string(task.join("comm")));
+    assert!(threads.any(|name| name == "closer\n"));
     tasks.shutdown();
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chronik_env::fs::{Disk, File, OpenMode, read_file, replace_file};
-use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRates, FaultRule, History, SimDisk};
+use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, History, SimDisk};
 
 fn path(text: &str) -> &Path {
     Path::new(text)
@@ -245,7 +245,10 @@ fn failed_fsync_can_lose_dirty_data() {
 #[test]
 fn lying_sync_makes_nothing_durable() {
     let disk = disk_with_a();
-    disk.set_fault_rates(FaultRates { lying_sync_ppm: 1_000_000, ..FaultRates::default() });
+    for call in [DiskCall::SyncData, DiskCall::SyncDir] {
+        let failure = Failure::LyingSync;
+        disk.inject_fault(FaultRule { call, path_contains: String::new(), after: 0, times: u64::MAX, failure });
+    }
     replace_file(&disk, path("/a"), b"new").unwrap();
     assert_eq!(contents(&disk.image(CrashMode::KeepNone, 1), "/a").unwrap(), b"old");
     disk.clear_faults();

@@ -66,8 +66,7 @@ pub(crate) async fn list_configs(
     let resource = path.resource(&context)?;
     let mut entries = context.lookup_client().await.describe_configs(&resource, None).await?;
     entries.retain(|entry| paging.matches(&entry.name));
-    let is_default = |entry: &ConfigEntry| config_source_name(entry.source) == "DEFAULT_CONFIG";
-    let compare = |a: &ConfigEntry, b: &ConfigEntry| (is_default(a), &a.name).cmp(&(is_default(b), &b.name));
+    let compare = |a: &ConfigEntry, b: &ConfigEntry| (a.is_default(), &a.name).cmp(&(b.is_default(), &b.name));
     Ok(Json(paging.sorted_page(entries, compare, |entry| Setting {
         name: entry.name,
         value: entry.value,

@@ -109,7 +109,7 @@ pub(crate) async fn get_group_history(context: Context, Path(group): Path<String
 }
 
 /// Returns the group's total lag over time, or `None` if it includes a topic that the caller may not describe.
-async fn history(context: &Context, view: &View, id: &str) -> Option<Vec<LagSample>> {
+pub(super) async fn history(context: &Context, view: &View, id: &str) -> Option<Vec<LagSample>> {
     let Some(group) = view.image.group(id) else { return Some(Vec::new()) };
     let topics: Vec<_> = group.offsets().topics().into_iter().filter_map(|id| view.image.topic_by_id(id)).collect();
     if !topics.iter().all(|topic| view.can_describe(ResourceType::Topic, topic.name())) {
@@ -134,18 +134,8 @@ async fn history(context: &Context, view: &View, id: &str) -> Option<Vec<LagSamp
     Some(sums.into_values().map(total).collect())
 }
 
-/// Explains the current lag of a group, given its state and its number of members.
-pub(super) async fn diagnose(
-    context: &Context,
-    view: &View,
-    id: &str,
-    group: (&str, usize),
-    lag: LagAmount,
-) -> Diagnosis {
-    explain(group, lag, &history(context, view, id).await.unwrap_or_default())
-}
-
-fn explain((state, members): (&str, usize), lag: LagAmount, history: &[LagSample]) -> Diagnosis {
+/// Explains the current lag of a group, given its state, its number of members and its [`history`].
+pub(super) fn explain((state, members): (&str, usize), lag: LagAmount, history: &[LagSample]) -> Diagnosis {
     let diagnosis = |status, explanation: &str| Diagnosis { status, explanation: explanation.to_owned() };
     let trend = Trend::of(history);
     let is_committing = trend.as_ref().is_some_and(|trend| trend.consumed > 0.0);

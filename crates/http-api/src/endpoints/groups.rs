@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, HashMap};
 use axum::Json;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
-use chronik_admin::groups::{PartitionProgress, ResetTarget, active_state, compute_reset_offsets, group_progress};
+use chronik_admin::groups::{PartitionProgress, group_progress};
+use chronik_admin::offset_reset::{self, OffsetChange, ResetTarget, active_state};
 use chronik_broker::{Lag, LagAmount, ReportQuery};
-use chronik_client::{ApiError, Client, MemberDescription, TopicPartition};
+use chronik_client::{ApiError, Client, MemberDescription, TopicPartition, group_by_topic};
 use chronik_metadata::image::Group;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::TopicId;
@@ -209,8 +210,9 @@ pub(crate) async fn get_group(context: Context, Path(group): Path<String>) -> Re
     let lag = stored.map_or(LagAmount::ZERO, |stored| GroupLags::new(&view, &reports, None).of(&group, stored));
     let members = description.members.len();
     let summary = GroupSummary { members, ..summarize(&view, &group, stored, description.state, lag) };
+    let history = group_lag::history(&context, &view, &group).await.unwrap_or_default();
     Ok(Json(GroupDetails {
-        diagnosis: group_lag::diagnose(&context, &view, &group, (&summary.state, members), lag).await,
+        diagnosis: group_lag::explain((&summary.state, members), lag, &history),
         summary,
         group_type: description.group_type,
         protocol_type: description.protocol_type,
@@ -279,45 +281,25 @@ pub(crate) async fn reset_offsets(
         let message = format!("cannot reset group {group} in state {state}: stop its consumers first");
         return Err(Error::kafka(ErrorCode::NonEmptyGroup, message));
     }
-    let committed = client.committed_offsets(&group, None).await?.into_iter();
-    let old: BTreeMap<TopicPartition, i64> = committed.map(|c| ((c.topic, c.partition), c.offset)).collect();
-    let partitions = reset.partitions(&view, &old)?;
-    let mut planned = compute_reset_offsets(&mut client, &group, &partitions, reset.to.into()).await?;
-    if !reset.dry_run {
-        let mut offsets = Vec::new();
-        for (topic, partition, offset) in &planned {
-            // Kafka checks this for each partition, which would leave the group partly reset.
-            view.require(Operation::Read, ResourceType::Topic, topic)?;
-            let failed = |e: &ApiError| {
-                let message = format!("no offset was reset, because that of {topic}-{partition} is unknown: {e}");
-                Error::kafka(
-                    ErrorCode::from_code(e.code).filter(|_| e.code > 0).unwrap_or(ErrorCode::InvalidRequest),
-                    message,
-                )
-            };
-            offsets.push((topic.clone(), *partition, *offset.as_ref().map_err(failed)?));
-        }
-        let results = client.commit_offsets(&group, -1, "", &offsets).await?;
-        let mut errors: BTreeMap<_, _> = results.into_iter().filter_map(|(t, p, r)| Some(((t, p), r.err()?))).collect();
-        if errors.len() == offsets.len()
-            && let Some((_, error)) = errors.pop_first()
-        {
-            return Err(error.into());
-        }
-        for (topic, partition, offset) in &mut planned {
-            if let Some(error) = errors.remove(&(topic.clone(), *partition)) {
-                *offset = Err(error);
-            }
-        }
+    let target = ResetTarget::from(reset.to);
+    let partitions = reset.partitions(&view)?;
+    let mut plan = offset_reset::plan(&mut client, &group, partitions, move |_| target).await?;
+    if plan.is_empty() {
+        return Err(Error::invalid("the group has no committed offsets, so the request must name a topic"));
     }
-    let result = |(topic, partition, offset): (String, i32, std::result::Result<i64, ApiError>)| PartitionReset {
-        old_offset: old.get(&(topic.clone(), partition)).copied().filter(|offset| *offset >= 0).map(Int64),
-        new_offset: offset.as_ref().ok().copied().map(Int64),
-        error: offset.err().map(|error| error.to_string()),
+    if !reset.dry_run {
+        // Unlike the check in `apply`, this one writes a denial to the audit log.
+        plan.iter().try_for_each(|change| view.require(Operation::Read, ResourceType::Topic, &change.topic))?;
+        offset_reset::apply(&mut client, &group, &mut plan).await?;
+    }
+    let result = |OffsetChange { topic, partition, old_offset, new_offset }| PartitionReset {
+        old_offset: old_offset.map(Int64),
+        new_offset: new_offset.as_ref().ok().copied().map(Int64),
+        error: new_offset.err().map(|error| error.to_string()),
         topic,
         partition,
     };
-    Ok(Json(ResetResult { active_state, partitions: planned.into_iter().map(result).collect() }))
+    Ok(Json(ResetResult { active_state, partitions: plan.into_iter().map(result).collect() }))
 }
 
 /// Delete a group and its offsets
@@ -364,16 +346,14 @@ fn summarize(view: &View, id: &str, group: Option<&Group>, state: String, lag: L
 }
 
 impl OffsetReset {
-    fn partitions(&self, view: &View, committed: &BTreeMap<TopicPartition, i64>) -> Result<Vec<TopicPartition>> {
+    /// Returns the selected partitions, or `None` for all that have a committed offset.
+    fn partitions(&self, view: &View) -> Result<Option<Vec<TopicPartition>>> {
         match (&self.topic, self.partition) {
             (None, Some(_)) => Err(Error::invalid("partition needs a topic")),
-            (None, None) if committed.is_empty() => {
-                Err(Error::invalid("the group has no committed offsets, so the request must name a topic"))
-            }
-            (None, None) => Ok(committed.keys().cloned().collect()),
+            (None, None) => Ok(None),
             (Some(name), partition) => {
                 let indexes = super::records::select_partitions(view.topic(name)?.partitions().len(), name, partition)?;
-                Ok(indexes.map(|index| (name.clone(), index)).collect())
+                Ok(Some(indexes.map(|index| (name.clone(), index)).collect()))
             }
         }
     }
@@ -394,14 +374,12 @@ impl From<Target> for ResetTarget {
 impl From<MemberDescription> for Member {
     fn from(member: MemberDescription) -> Self {
         let MemberDescription { member_id, instance_id, client_id, host, .. } = member;
-        let mut assignment = BTreeMap::<String, Vec<i32>>::new();
-        member.assignment.into_iter().for_each(|(topic, index)| assignment.entry(topic).or_default().push(index));
         Member {
             member_id: shortened(member_id.as_bytes()),
             instance_id: instance_id.map(|id| shortened(id.as_bytes())),
             client_id: shortened(client_id.as_bytes()),
             host,
-            assignment,
+            assignment: group_by_topic(&member.assignment),
         }
     }
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use chronik_admin::repair_steps::repair_steps;
-use chronik_metadata::feature_level::Feature;
-use chronik_metadata::{Partition, Topic};
+use chronik_metadata::Topic;
+use chronik_protocol::types::BrokerId;
 use serde::Serialize;
 use tokio::time::timeout;
 use utoipa::ToSchema;
@@ -60,7 +60,7 @@ pub(super) struct PartitionCounts {
     pub(super) offline: usize,
     /// The partitions whose ISR is smaller than `min.insync.replicas`.
     pub(super) under_min_isr: usize,
-    /// The other partitions with a replica that is not in sync, apart from replicas that are being added.
+    /// The other partitions whose ISR is smaller than their number of replicas, not counting those being added.
     pub(super) under_replicated: usize,
     /// The partitions that are being reassigned, which is not a problem.
     pub(super) reassigning: usize,
@@ -75,16 +75,14 @@ impl PartitionCounts {
     }
 
     pub(super) fn add(&mut self, view: &View, topic: &Topic, default_min_isr: Option<usize>) {
-        let min_isr = |state: &Partition| {
-            view.image.min_insync_replicas_or(topic.name(), default_min_isr).of(state.replication_factor())
-        };
         for state in topic.partitions() {
             self.total += 1;
             self.reassigning += usize::from(state.is_reassigning());
             if state.leader < 0 {
                 self.offline += 1;
-            } else if state.replicas().iter().any(|id| !state.isr().contains(id) && !state.adding().contains(id)) {
-                let is_under_min = state.isr().len() < min_isr(state);
+            } else if state.replica_counts().is_under_replicated() {
+                let min_isr = view.image.min_insync_replicas_or(topic.name(), default_min_isr);
+                let is_under_min = state.replica_counts().is_under_min_isr(min_isr);
                 *(if is_under_min { &mut self.under_min_isr } else { &mut self.under_replicated }) += 1;
             }
         }
@@ -98,39 +96,35 @@ impl PartitionCounts {
 pub(super) async fn assess(context: &Context, view: &View, nodes: &[Node], partitions: &PartitionCounts) -> Health {
     let gateway = &context.state.gateway;
     let has_controller = gateway.metadata().controller().is_some();
-    let mut problems = Vec::new();
-    if !has_controller {
-        problems.push(critical(
-            format!("Node {} has no contact with an active controller", gateway.node_id()),
-            "Metadata cannot change, and this node's view of it may be outdated. Check that a majority of the voters is \
-             running and that they can reach each other.",
-        ));
-    }
-    problems.extend(partition_problems(partitions));
-    // Below the feature level, a node that has not reported may well be healthy.
-    let is_unknown = |node: &&Node| !view.image.supports(Feature::HttpApi) && node.status.is_none() && !node.is_fenced;
-    if nodes.iter().filter(is_unknown).any(|node| node.unreachable_reason.is_some()) {
-        problems.push(warning(
-            format!("The cluster is below feature level {}", Feature::HttpApi.level()),
-            "The console cannot ask the other nodes for their state, figures or records until the upgrade is finished. \
-             Kafka clients are not affected.",
-        ));
-    }
-    let known = nodes.iter().filter(|node| !is_unknown(node));
-    problems.extend(known.flat_map(|node| node_problems(node, context.now_ms())));
-    problems.extend(divergence(nodes));
-    problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
+    let problems = diagnose((!has_controller).then(|| gateway.node_id()), nodes, partitions, context.now_ms());
     let mut steps = Vec::new();
     if has_controller && view.can_describe_cluster() && (partitions.offline > 0 || nodes.iter().any(|n| n.is_fenced)) {
-        let diagnose = async {
+        let query = async {
             let mut client = context.client().await;
             let metadata = client.metadata(None, false).await.ok()?;
             Some(repair_steps(&mut client, &metadata).await)
         };
-        steps = timeout(REPAIR_STEPS_TIMEOUT, diagnose).await.ok().flatten().unwrap_or_default();
+        steps = timeout(REPAIR_STEPS_TIMEOUT, query).await.ok().flatten().unwrap_or_default();
     }
     let severity = problems.first().map_or(Severity::Healthy, |problem| problem.severity);
     Health { severity, may_be_stale: !has_controller, problems, repair_steps: steps }
+}
+
+/// Returns the problems, most severe first. `isolated` is this node if it has no contact with an active controller.
+fn diagnose(isolated: Option<BrokerId>, nodes: &[Node], partitions: &PartitionCounts, now_ms: i64) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    if let Some(id) = isolated {
+        problems.push(critical(
+            format!("Node {id} has no contact with an active controller"),
+            "Metadata cannot change, and this node's view of it may be outdated. Check that a majority of the voters \
+             is running and that they can reach each other.",
+        ));
+    }
+    problems.extend(partition_problems(partitions));
+    problems.extend(nodes.iter().flat_map(|node| node_problems(node, now_ms)));
+    problems.extend(divergence(nodes));
+    problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
+    problems
 }
 
 fn critical(summary: String, advice: &'static str) -> Problem {

@@ -231,7 +231,7 @@ pub(crate) async fn list_partitions(
     let topic = view.topic(&topic)?;
     let reports = context.reports(&view.image, ReportQuery::Topic(topic.id)).await;
     let is_selected = |(index, state): &(PartitionId, &Partition)| {
-        let is_unhealthy = state.leader < 0 || state.isr().len() < state.replicas().len();
+        let is_unhealthy = state.leader < 0 || state.replica_counts().is_under_replicated();
         paging.matches(&index.to_string()) && (params.unhealthy != Some(true) || is_unhealthy)
     };
     let rows = topic.indexed_partitions().filter(is_selected).collect();

@@ -91,10 +91,6 @@ pub(crate) async fn set_password(
 #[utoipa::path(delete, path = "/users/{user}", tag = "security",
     responses((status = NO_CONTENT, description = "The user was deleted.")))]
 pub(crate) async fn delete_user(context: Context, Path(user): Path<String>) -> Result<StatusCode> {
-    let mut client = context.client().await;
-    let described = client.describe_users(Some(std::slice::from_ref(&user))).await?;
-    for (mechanism, _) in described.into_iter().flat_map(|user| user.mechanisms) {
-        client.alter_user(&user, &[CredentialChange::Remove(mechanism)]).await?;
-    }
+    context.client().await.delete_user(&user).await?;
     Ok(StatusCode::NO_CONTENT)
 }

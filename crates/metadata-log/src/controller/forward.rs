@@ -11,9 +11,10 @@ use chronik_metadata::request::{BrokerHeartbeat, Request, Response};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use super::handle::{ControllerHandle, RequestOrigin, SubmitError};
+use super::handle::{ControllerHandle, RequestOrigin, SubmitError, UrgentMessage};
 use crate::lane::Lane;
 use crate::log::{LeaderInfo, MetadataLog};
 use crate::msgpack::{decode, encode};
@@ -57,7 +58,6 @@ pub(crate) struct ForwardedResponse<T> {
     /// The offset of the controller's metadata image at the time of the response, or -1 if it is irrelevant. The
     /// forwarding node waits for its own image to reach this offset before it responds.
     offset: Offset,
-    #[serde(rename = "outcome")]
     pub result: Result<T, SubmitError>,
 }
 
@@ -130,33 +130,26 @@ impl ControllerHandle {
                 }))
             }
             ForwardedRequest::Members => {
-                let controller = self.clone();
-                Some(Box::pin(async move {
-                    encode(&ForwardedResponse {
-                        offset: Offset::UNKNOWN,
-                        result: controller.request_members(true).await,
-                    })
-                }))
+                Some(self.serve_urgent(|reply| UrgentMessage::Members { reply, is_forwarded: true }))
             }
             ForwardedRequest::Time(report) => {
-                let controller = self.clone();
-                Some(Box::pin(async move {
-                    encode(&ForwardedResponse {
-                        offset: Offset::UNKNOWN,
-                        result: controller.send_time(report, true).await,
-                    })
-                }))
+                Some(self.serve_urgent(move |reply| UrgentMessage::Time { report, reply, is_forwarded: true }))
             }
             ForwardedRequest::Heartbeat(heartbeat) => {
-                let controller = self.clone();
-                Some(Box::pin(async move {
-                    encode(&ForwardedResponse {
-                        offset: Offset::UNKNOWN,
-                        result: controller.send_heartbeat(heartbeat, true).await,
-                    })
-                }))
+                Some(self.serve_urgent(move |reply| UrgentMessage::Heartbeat { heartbeat, reply, is_forwarded: true }))
             }
         }
+    }
+
+    fn serve_urgent<T: Serialize + Send + 'static>(
+        &self,
+        message: impl FnOnce(oneshot::Sender<Result<T, SubmitError>>) -> UrgentMessage + Send + 'static,
+    ) -> BoxFuture<'static, Bytes> {
+        let controller = self.clone();
+        Box::pin(async move {
+            let result = controller.send_urgent(message).await;
+            encode(&ForwardedResponse { offset: Offset::UNKNOWN, result })
+        })
     }
 }
 
@@ -192,7 +185,7 @@ mod tests {
         assert_eq!(encode(&heartbeat), request[..]);
 
         let bytes = b"\x88\xacis_caught_up\xc3\xb1wants_disk_report\xc3\xafnext_controller\x02\
-            \xa9is_fenced\xc2\xb0should_shut_down\xc2\xacdiffers_from\xc0\
+            \xa9is_fenced\xc2\xb0should_shut_down\xc2\xb4majority_fingerprint\xc0\
             \xb2is_fenced_for_disk\xc2\xaeis_unreachable\xc3";
         let response: HeartbeatResponse = decode(bytes).expect("the response is valid");
         assert!(response.is_unreachable);

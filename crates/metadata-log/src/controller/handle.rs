@@ -11,20 +11,19 @@ use chronik_metadata::availability::WithheldMoves;
 use chronik_metadata::cluster_time::{ClockReport, ClusterTime};
 use chronik_metadata::controller::ControllerConfig;
 use chronik_metadata::error::{
-    AclError, AllocateProducerIdsError, AlterPartitionError, AlterQuotasError, AlterScramError, ChangeLogStartError,
-    DelegationTokenError, GroupError, HeartbeatError, JoinQuorumError, LimitError, ReassignmentError,
-    RegisterBrokerError, UnregisterBrokerError, UpdateFeaturesError,
+    AclError, AllocateProducerIdsError, AlterQuotasError, AlterScramError, ChangeLogStartError, DelegationTokenError,
+    HeartbeatError, JoinQuorumError, LimitError, ReassignmentError, RegisterBrokerError, UnregisterBrokerError,
+    UpdateFeaturesError,
 };
 use chronik_metadata::image::Fingerprint;
 use chronik_metadata::record::{AclRecord, DelegationTokenRecord};
 use chronik_metadata::request::{
-    AllocateProducerIds, AlterPartition, AlterPartitionReassignments, AlterQuotas, AlterScramCredentials,
-    BrokerHeartbeat, ChangeDelegationToken, ChangeLogStart, CommitOffsets, CreateAcls, CreateDelegationToken,
-    CreatePartitions, CreatePartitionsResult, CreateTopicResult, CreateTopics, DeleteAcls, DeleteOffsets,
-    DeleteTopicResult, DeleteTopics, ElectLeaders, ElectedLeader, HeartbeatResponse, JoinQuorum, JoinedQuorum,
-    ProducerIdBlock, RaiseLeaderEpochs, RegisterBroker, RegisteredBroker, RemoveGroups, ReportCompaction,
-    ReportDiskSpace, ReportLogs, Request, Response, SetConfigs, SetConfigsResult, StoreConsumerGroup, StoreGroup,
-    TransactionResult, Transactions, UnregisterBroker, UpdateFeatures,
+    AllocateProducerIds, AlterPartitionReassignments, AlterQuotas, AlterScramCredentials, BrokerHeartbeat,
+    ChangeDelegationToken, ChangeLogStart, CreateAcls, CreateDelegationToken, CreatePartitions, CreatePartitionsResult,
+    CreateTopicResult, CreateTopics, DeleteAcls, DeleteTopicResult, DeleteTopics, ElectLeaders, ElectedLeader,
+    HeartbeatResponse, JoinQuorum, JoinedQuorum, ProducerIdBlock, RaiseLeaderEpochs, RegisterBroker, RegisteredBroker,
+    ReportCompaction, ReportDiskSpace, ReportLogs, Request, Response, SetConfigs, SetConfigsResult, TransactionResult,
+    Transactions, UnregisterBroker, UpdateFeatures,
 };
 use chronik_metadata::timeline::Timeline;
 use chronik_protocol::error::ErrorCode;
@@ -95,7 +94,6 @@ pub enum SubmitError {
     /// The request was not committed because disk space or file descriptors ran out. It can be retried once they are
     /// available.
     #[error("the metadata log is out of disk space or file descriptors: {reason}")]
-    #[serde(rename = "NoRoom")]
     OutOfResources {
         /// The underlying error message.
         reason: String,
@@ -225,7 +223,7 @@ impl RequestOrigin {
 }
 
 /// A message that the controller task handles ahead of all queued requests, without waiting for the log.
-/// `is_forwarded` is true if the message came from another node.
+/// `is_forwarded` is true if the message came from another node, in which case it is not forwarded again.
 pub(crate) enum UrgentMessage {
     Heartbeat { heartbeat: BrokerHeartbeat, reply: HeartbeatReply, is_forwarded: bool },
     Members { reply: oneshot::Sender<Result<Vec<MemberState>, SubmitError>>, is_forwarded: bool },
@@ -272,14 +270,7 @@ impl ControllerHandle {
     /// Returns [`SubmitError`] if the queue is full, the node is shutting down, or no active controller responds.
     pub async fn members(&self) -> Result<Vec<MemberState>, SubmitError> {
         let _permit = self.status_queries.acquire().await;
-        self.request_members(false).await
-    }
-
-    /// Queries the quorum status. A query that another node has forwarded is not forwarded again.
-    pub(crate) async fn request_members(&self, is_forwarded: bool) -> Result<Vec<MemberState>, SubmitError> {
-        let (reply, response) = oneshot::channel();
-        self.urgent.try_send(UrgentMessage::Members { reply, is_forwarded }).map_err(queue_error)?;
-        response.await.unwrap_or(Err(SubmitError::Stopping))
+        self.send_urgent(|reply| UrgentMessage::Members { reply, is_forwarded: false }).await
     }
 
     /// Enqueues a request at the time of the call, behind all earlier requests of its [`Lane`]. The future resolves
@@ -342,14 +333,7 @@ impl ControllerHandle {
     /// Returns [`SubmitError`] if the queue is full, the node is shutting down, or no active controller responds. The
     /// inner error means that the controller rejected the heartbeat.
     pub async fn heartbeat(&self, heartbeat: BrokerHeartbeat) -> HeartbeatResult {
-        self.send_heartbeat(heartbeat, false).await
-    }
-
-    /// Sends a broker heartbeat. One that another node has forwarded is not forwarded again.
-    pub(crate) async fn send_heartbeat(&self, heartbeat: BrokerHeartbeat, is_forwarded: bool) -> HeartbeatResult {
-        let (reply, response) = oneshot::channel();
-        self.urgent.try_send(UrgentMessage::Heartbeat { heartbeat, reply, is_forwarded }).map_err(queue_error)?;
-        response.await.unwrap_or(Err(SubmitError::Stopping))
+        self.send_urgent(|reply| UrgentMessage::Heartbeat { heartbeat, reply, is_forwarded: false }).await
     }
 
     /// Reports this node's clock to the active controller, and returns the cluster's time if this node should adopt it.
@@ -358,13 +342,16 @@ impl ControllerHandle {
     ///
     /// Returns [`SubmitError`] if the queue is full, the node is shutting down, or no active controller responds.
     pub async fn exchange_time(&self, report: ClockReport) -> Result<Option<ClusterTime>, SubmitError> {
-        self.send_time(report, false).await
+        self.send_urgent(|reply| UrgentMessage::Time { report, reply, is_forwarded: false }).await
     }
 
-    /// Sends a clock report. One that another node has forwarded is not forwarded again.
-    pub(crate) async fn send_time(&self, report: ClockReport, is_forwarded: bool) -> TimeResult {
+    /// Sends the message that `message` builds around a reply channel, and waits for the reply.
+    pub(crate) async fn send_urgent<T>(
+        &self,
+        message: impl FnOnce(oneshot::Sender<Result<T, SubmitError>>) -> UrgentMessage,
+    ) -> Result<T, SubmitError> {
         let (reply, response) = oneshot::channel();
-        self.urgent.try_send(UrgentMessage::Time { report, reply, is_forwarded }).map_err(queue_error)?;
+        self.urgent.try_send(message(reply)).map_err(queue_error)?;
         response.await.unwrap_or(Err(SubmitError::Stopping))
     }
 
@@ -479,7 +466,7 @@ macro_rules! typed {
             pub async fn $method(&self, request: $kind) -> Result<$response, SubmitError> {
                 match self.submit(Request::$kind(request)).await? {
                     Response::$kind(response) => Ok(response),
-                    other => unreachable!("the response type does not match the request: {other:?}"),
+                    _ => Err(SubmitError::OutcomeUnknown),
                 }
             })*
         }
@@ -507,20 +494,10 @@ typed! {
     raise_leader_epochs(RaiseLeaderEpochs) -> Result<u32, LimitError>;
     /// Describes partition logs for leader elections; see [`ReportLogs`].
     report_logs(ReportLogs) -> Result<(), LimitError>;
-    /// Persists a generation of a classic group; see [`StoreGroup`].
-    store_group(StoreGroup) -> Result<(), GroupError>;
     /// Reports the compaction progress of a broker's replicas; see [`ReportCompaction`].
     report_compaction(ReportCompaction) -> Result<(), LimitError>;
     /// Reports the disk usage of a broker; see [`ReportDiskSpace`].
     report_disk_space(ReportDiskSpace) -> ();
-    /// Persists changes to a consumer group (KIP-848); see [`StoreConsumerGroup`].
-    store_consumer_group(StoreConsumerGroup) -> Result<(), GroupError>;
-    /// Commits a group's offsets; see [`CommitOffsets`].
-    commit_offsets(CommitOffsets) -> Result<(), GroupError>;
-    /// Deletes groups and their committed offsets; see [`RemoveGroups`].
-    remove_groups(RemoveGroups) -> Result<(), GroupError>;
-    /// Deletes committed offsets from a group; see [`DeleteOffsets`].
-    delete_offsets(DeleteOffsets) -> Result<(), GroupError>;
     /// Runs operations of the transaction coordinator; see [`Transactions`].
     transactions(Transactions) -> Vec<TransactionResult>;
     /// Sets or removes client quotas; see [`AlterQuotas`].
@@ -543,6 +520,4 @@ typed! {
     elect_leaders(ElectLeaders) -> Vec<ElectedLeader>;
     /// Starts or cancels partition reassignments; see [`AlterPartitionReassignments`].
     alter_partition_reassignments(AlterPartitionReassignments) -> Vec<Result<(), ReassignmentError>>;
-    /// Changes the ISR of a partition; see [`AlterPartition`].
-    alter_partition(AlterPartition) -> Result<(), AlterPartitionError>;
 }

@@ -49,12 +49,9 @@ pub fn run_controller(
     let (urgent_sender, urgent) = mpsc::channel(MAX_URGENT_MESSAGES);
     let (activation_sender, first_activation) = oneshot::channel();
     let leader = log.subscribe_leader();
-    let env = env.clone();
-    let loop_log = Arc::clone(&log);
-    let tasks = Arc::clone(&env.tasks);
     let controller = ControllerLoop {
-        env,
-        log: loop_log,
+        env: env.clone(),
+        log: Arc::clone(&log),
         leader,
         activate,
         options,
@@ -64,8 +61,8 @@ pub fn run_controller(
         forward,
         first_activation: Some(activation_sender),
     };
-    tasks.spawn_control(Box::pin(controller.run()));
-    let barriers = Barriers::start(&*tasks, Arc::clone(&log));
+    env.tasks.spawn_control(Box::pin(controller.run()));
+    let barriers = Barriers::start(&*env.tasks, Arc::clone(&log));
     (ControllerHandle::new(queues, urgent_sender, barriers, log), first_activation)
 }
 

@@ -16,7 +16,7 @@ use chronik_env::Env;
 use chronik_env::net::BoxFuture;
 use chronik_metadata::cluster_time::{ClockReport, ClockReports, ClusterTime};
 use chronik_metadata::controller::{Controller, Decision, RaftContact, TickResult};
-use chronik_metadata::feature_level::{Feature, FeatureLevelError};
+use chronik_metadata::feature_level::FeatureLevelError;
 use chronik_metadata::record::{QuorumMember, Timestamp};
 use chronik_metadata::request::{Activate, BrokerHeartbeat};
 use chronik_metadata::request::{InitProducer, TransactionOperation, Transactions};
@@ -150,7 +150,7 @@ impl ActiveController {
         // Records cannot be deleted above a marker that is not reported, so a full disk must not prevent reports.
         let is_report = matches!(request, Request::Transactions(batch) if batch.has_only_reports());
         let is_group_change = Lane::of(request) == Lane::Groups && !is_report;
-        // Offset commits would use up the disk space that is reserved for deletions (decision 0048).
+        // Offset commits would use up the disk space that is reserved for deletions (`docs/decisions/storage.md`).
         if is_group_change && (self.env.disk.is_using_reserve() || self.controller.needs_full_disk()) {
             let reason = "the remaining disk space is reserved for deleting topics and records".to_owned();
             return Err(SubmitError::OutOfResources { reason });
@@ -207,8 +207,8 @@ impl ActiveController {
     }
 
     fn push(&mut self, mut records: Vec<Record>) {
-        // The committed level decides, because the entry that raises the level must not depend on the new one.
-        if timeline::needs_timestamp(&records) && self.log.image().supports(Feature::ChangeReasons) {
+        // The entry that creates the cluster has its time in `ClusterCreated`.
+        if timeline::needs_timestamp(&records) && self.log.image().cluster_id().is_some() {
             records.push(Record::Timestamp(Timestamp { time_ms: self.env.clock.wall_ms() }));
         }
         for record in &records {
@@ -238,12 +238,6 @@ impl ActiveController {
 
     /// Records a node's clock report, and returns the time that the node should adopt.
     pub fn exchange_time(&mut self, report: ClockReport) -> Option<ClusterTime> {
-        let feature = Feature::ClusterTime;
-        let image = self.controller.pending_image();
-        if !image.supports(feature) {
-            reject(FeatureLevelError::RequestTooNew { level: image.feature_level(), feature });
-            return None;
-        }
         self.clocks.exchange(self.env.clock.monotonic_ms(), &self.log.image(), report)
     }
 
@@ -464,6 +458,5 @@ fn reject(error: FeatureLevelError) -> SubmitError {
     if matches!(error, FeatureLevelError::RequestTooNew { .. }) {
         tracing::error!("rejected a request that was sent too early: {error}");
     }
-    // Earlier versions can decode this variant, and they show its reason to the operator.
     SubmitError::Failed { reason: error.to_string() }
 }

@@ -16,7 +16,7 @@ use super::raft::quorum_state::QuorumStateFile;
 /// value. The cost of snapshots per entry then does not depend on the size of the image.
 const ITEMS_PER_SCALE_STEP: u64 = 100_000;
 /// The highest multiple of the configured amount of log between snapshots, which bounds disk use and replay time.
-pub(crate) const MAX_SNAPSHOT_SCALE: u64 = 16;
+const MAX_SNAPSHOT_SCALE: u64 = 16;
 
 /// The result of a job on a blocking pool, or `None` if no such job is running.
 pub(crate) type JobSlot<T> = Option<BoxFuture<'static, Option<T>>>;

@@ -178,9 +178,7 @@ pub trait MetadataLog: Send + Sync + 'static {
     fn image(&self) -> Arc<Image>;
 
     /// Returns the latest image in the form that may be kept during a long wait; see [`Image::cluster_only`].
-    fn cluster_image(&self) -> Arc<Image> {
-        Arc::new(self.image().cluster_only())
-    }
+    fn cluster_image(&self) -> Arc<Image>;
 
     /// Returns a receiver that is updated whenever a new metadata image is published.
     fn subscribe(&self) -> watch::Receiver<Arc<Image>>;
@@ -188,9 +186,7 @@ pub trait MetadataLog: Send + Sync + 'static {
     /// Returns a receiver that always has the latest metadata image, but need only be notified if the feature level,
     /// the quorum, a broker or an existing partition changes. A task that waits for such a change is then not woken by
     /// every offset commit.
-    fn subscribe_cluster(&self) -> watch::Receiver<Arc<Image>> {
-        self.subscribe()
-    }
+    fn subscribe_cluster(&self) -> watch::Receiver<Arc<Image>>;
 
     /// Returns this node's view of the current leader.
     fn leader(&self) -> LeaderInfo {
@@ -201,15 +197,11 @@ pub trait MetadataLog: Send + Sync + 'static {
     fn subscribe_leader(&self) -> watch::Receiver<LeaderInfo>;
 
     /// Returns each member's replication progress. The list is empty on followers and on a standalone node.
-    fn progress(&self) -> Vec<MemberProgress> {
-        Vec::new()
-    }
+    fn progress(&self) -> Vec<MemberProgress>;
 
     /// Returns the offset and hash of a recent metadata image, for comparison with other quorum members. Returns `None`
     /// if none has been computed.
-    fn fingerprint(&self) -> Option<Fingerprint> {
-        None
-    }
+    fn fingerprint(&self) -> Option<Fingerprint>;
 
     /// Returns the events of the recently committed entries, which include those of the current image.
     fn timeline(&self) -> Arc<Timeline>;

@@ -1,19 +1,24 @@
-//! The state that the metadata log task publishes to its readers, in both standalone and quorum mode.
+//! The state that the metadata log task publishes to its readers, and the handle through which they use it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use bytes::Bytes;
+use chronik_env::net::BoxFuture;
 use chronik_metadata::Image;
 use chronik_metadata::image::Fingerprint;
 use chronik_metadata::timeline::{Event, Timeline};
-use chronik_protocol::types::Offset;
+use chronik_protocol::types::{BrokerId, Offset};
+use chronik_raft::MemberId;
 use chronik_storage::LogReader;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::log::local::LogLocation;
-use crate::log::{LeaderInfo, MemberProgress};
+use crate::log::local::{LogCommand, LogLocation};
+use crate::log::{
+    BarrierError, LeaderInfo, MemberProgress, MetadataLog, NotCommitted, Proposal, ProposeError, TransferError,
+};
 use crate::metrics::QuorumMetrics;
 
 /// The maximum time in milliseconds since a member's last message for it to count as responsive. It is longer than the
@@ -79,24 +84,8 @@ impl PublishedState {
         Arc::clone(&self.latest.load().complete)
     }
 
-    pub fn cluster_image(&self) -> Arc<Image> {
-        Arc::clone(&self.latest.load().cluster_only)
-    }
-
-    pub fn subscribe(&self) -> watch::Receiver<Arc<Image>> {
-        self.images.subscribe()
-    }
-
-    pub fn subscribe_cluster(&self) -> watch::Receiver<Arc<Image>> {
-        self.cluster_images.subscribe()
-    }
-
     pub fn subscribe_leader(&self) -> watch::Receiver<LeaderInfo> {
         self.leader.subscribe()
-    }
-
-    pub fn reader(&self) -> LogReader {
-        self.reader.clone()
     }
 
     /// Makes `image` the latest committed metadata image and notifies subscribers.
@@ -107,10 +96,6 @@ impl PublishedState {
             !image.shares_cluster_state(&before)
         });
         self.images.send_replace(image);
-    }
-
-    pub fn timeline(&self) -> Arc<Timeline> {
-        Arc::clone(&self.timeline.lock())
     }
 
     /// Adds the events of committed entries to the timeline. Call this before their image is published.
@@ -171,16 +156,8 @@ impl PublishedState {
         self.progress.store(Arc::new(progress.collect()));
     }
 
-    pub fn progress(&self) -> Vec<MemberProgress> {
-        self.progress.load().to_vec()
-    }
-
     pub fn set_fingerprint(&self, fingerprint: Fingerprint) {
         self.fingerprint.store(Some(Arc::new(fingerprint)));
-    }
-
-    pub fn fingerprint(&self) -> Option<Fingerprint> {
-        self.fingerprint.load().as_deref().copied()
     }
 
     /// Records the free disk space immediately after a write failed on a full disk. Blocks on disk I/O.
@@ -188,10 +165,149 @@ impl PublishedState {
         let free_bytes = location.disk.space(&location.dir).map_or(0, |space| space.free_bytes);
         self.disk_full_free_bytes.fetch_min(free_bytes, Ordering::Relaxed);
     }
+}
 
-    /// Returns and resets the lowest free disk space seen when a write failed on a full disk; see
-    /// [`crate::MetadataLog::take_disk_full_free_bytes`].
-    pub fn take_disk_full_free_bytes(&self) -> Option<u64> {
-        Some(self.disk_full_free_bytes.swap(u64::MAX, Ordering::Relaxed)).filter(|free_bytes| *free_bytes != u64::MAX)
+/// A handle to the running metadata log. See [`MetadataLog`].
+pub struct LocalLog {
+    pub(super) published: Arc<PublishedState>,
+    pub(super) commands: mpsc::Sender<LogCommand>,
+}
+
+impl LocalLog {
+    /// Delivers a Raft message from another member. The message is dropped if the queue is full, which Raft tolerates
+    /// like any network loss.
+    pub fn receive(&self, message: Bytes) {
+        let _ = self.commands.try_send(LogCommand::Receive(message));
+    }
+
+    /// Returns whether the log has neither failed nor been closed.
+    pub fn is_running(&self) -> bool {
+        !self.commands.is_closed() && !self.published.has_failed()
+    }
+
+    /// Returns whether the leader has shown that this node lost entries that it had acknowledged. The log has then
+    /// failed. Closing it records the loss, so that it cannot be opened again.
+    pub fn has_lost_entries(&self) -> bool {
+        self.published.lost_log_end().is_some()
+    }
+
+    /// Waits until [`LocalLog::has_lost_entries`] is true.
+    pub async fn wait_for_lost_entries(&self) {
+        // The failure notifies the subscribers. The wait cannot fail, because `self.published` holds the sender.
+        let _ = self.published.subscribe_leader().wait_for(|_| self.has_lost_entries()).await;
+    }
+
+    /// Reports whether a snapshot message was sent completely to the member `to`.
+    pub fn on_snapshot_sent(&self, to: MemberId, is_sent: bool) {
+        // If the queue is full, the Raft engine never learns the result of this snapshot transfer. Replication to that
+        // follower can then stay paused until leadership changes.
+        let _ = self.commands.try_send(LogCommand::SnapshotSent { to, is_sent });
+    }
+
+    /// Sends a command to the log task and waits for its response. Resolves to `fallback` if the command cannot be
+    /// queued or is dropped.
+    fn request<T: Send + 'static>(
+        &self,
+        command: impl FnOnce(oneshot::Sender<T>) -> LogCommand,
+        fallback: T,
+    ) -> BoxFuture<'static, T> {
+        let (reply, response) = oneshot::channel();
+        let is_queued = self.commands.try_send(command(reply)).is_ok();
+        Box::pin(async move { if is_queued { response.await.unwrap_or(fallback) } else { fallback } })
+    }
+}
+
+impl MetadataLog for LocalLog {
+    fn propose(&self, proposal: Proposal) -> BoxFuture<'static, Result<(), NotCommitted>> {
+        let (reply, result) = oneshot::channel();
+        let rejection = match self.commands.try_send(LogCommand::Propose { proposal, reply }) {
+            Ok(()) => None,
+            Err(mpsc::error::TrySendError::Full(_)) => Some(ProposeError::Busy),
+            Err(mpsc::error::TrySendError::Closed(_)) => Some(ProposeError::Closed),
+        };
+        Box::pin(async move {
+            match rejection {
+                Some(error) => Err(error.into()),
+                None => result.await.unwrap_or(Err(ProposeError::OutcomeUnknown.into())),
+            }
+        })
+    }
+
+    fn read_barrier(&self) -> BoxFuture<'static, Result<Offset, BarrierError>> {
+        self.request(LogCommand::Read, Err(BarrierError::NoController))
+    }
+
+    fn image(&self) -> Arc<Image> {
+        self.published.image()
+    }
+
+    fn cluster_image(&self) -> Arc<Image> {
+        Arc::clone(&self.published.latest.load().cluster_only)
+    }
+
+    fn subscribe(&self) -> watch::Receiver<Arc<Image>> {
+        self.published.images.subscribe()
+    }
+
+    fn subscribe_cluster(&self) -> watch::Receiver<Arc<Image>> {
+        self.published.cluster_images.subscribe()
+    }
+
+    fn subscribe_leader(&self) -> watch::Receiver<LeaderInfo> {
+        self.published.subscribe_leader()
+    }
+
+    fn progress(&self) -> Vec<MemberProgress> {
+        self.published.progress.load().to_vec()
+    }
+
+    fn fingerprint(&self) -> Option<Fingerprint> {
+        self.published.fingerprint.load().as_deref().copied()
+    }
+
+    fn timeline(&self) -> Arc<Timeline> {
+        Arc::clone(&self.published.timeline.lock())
+    }
+
+    fn election_reason(&self) -> String {
+        self.published.election_reason.lock().clone()
+    }
+
+    fn mark_failed(&self, reason: String) {
+        // If the queue is full, this command to mark the metadata log as failed is dropped. It is sent again the next
+        // time that this node's metadata hash is found to differ from the majority's.
+        let _ = self.commands.try_send(LogCommand::Fail(reason));
+    }
+
+    fn transfer(&self, to: BrokerId) -> BoxFuture<'static, Result<(), TransferError>> {
+        self.request(|reply| LogCommand::Transfer { to, reply }, Err(TransferError::NotLeader))
+    }
+
+    fn metrics(&self) -> &QuorumMetrics {
+        self.published.metrics()
+    }
+
+    fn reader(&self) -> LogReader {
+        self.published.reader.clone()
+    }
+
+    fn has_failed(&self) -> bool {
+        self.published.has_failed()
+    }
+
+    fn take_disk_full_free_bytes(&self) -> Option<u64> {
+        Some(self.published.disk_full_free_bytes.swap(u64::MAX, Ordering::Relaxed))
+            .filter(|free_bytes| *free_bytes != u64::MAX)
+    }
+
+    fn close(&self) -> BoxFuture<'static, ()> {
+        let commands = self.commands.clone();
+        Box::pin(async move {
+            let (done, closed) = oneshot::channel();
+            if commands.send(LogCommand::Close(done)).await.is_ok() {
+                // An error is ignored because it means that the metadata log task has already stopped.
+                let _ = closed.await;
+            }
+        })
     }
 }

@@ -12,7 +12,7 @@ use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::request::{BrokerHeartbeat, ChangeLogStart, DeleteTopics, TopicRef};
 use chronik_metadata_log::{ControllerOptions, StartError, SubmitError};
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::types::{BrokerId, Offset, PartitionId};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 
 use crate::common::*;
 
@@ -268,7 +268,8 @@ async fn recreated_topic_inherits_no_state_after_restart() {
     let handle = start(&disk).await;
     with_timeout(handle.create_topics(create_request("t"))).await.expect("the controller responds");
     let old = handle.image().topic("t").expect("the topic exists").id;
-    let start_at = ChangeLogStart { topic_id: old, partition: PartitionId(0), offset: Offset(9), leader_epoch: None };
+    let start_at =
+        ChangeLogStart { topic_id: old, partition: PartitionId(0), offset: Offset(9), leader_epoch: LeaderEpoch(0) };
     assert_eq!(with_timeout(handle.change_log_start(start_at)).await, Ok(Ok(Offset(9))));
     let deleted = with_timeout(handle.delete_topics(DeleteTopics { topics: vec![TopicRef::Id(old)] }))
         .await

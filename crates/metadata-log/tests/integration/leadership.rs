@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use chronik_env::net::BoxFuture;
 use chronik_metadata::feature_level::LATEST_LEVEL;
+use chronik_metadata::image::Fingerprint;
 use chronik_metadata::record::ControllerElected;
 use chronik_metadata::request::{Activate, CreateTopicResult, RegisterBroker};
 use chronik_metadata::timeline::Timeline;
 use chronik_metadata::{Image, Record, Request, Response};
 use chronik_metadata_log::{
-    BarrierError, ControllerHandle, ControllerOptions, LeaderInfo, MetadataLog, NotCommitted, Proposal, ProposeError,
-    QuorumMetrics, StartError, SubmitError, TransferError, run_controller,
+    BarrierError, ControllerHandle, ControllerOptions, LeaderInfo, MemberProgress, MetadataLog, NotCommitted, Proposal,
+    ProposeError, QuorumMetrics, StartError, SubmitError, TransferError, run_controller,
 };
 use chronik_protocol::rng::Rng;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
@@ -72,6 +73,22 @@ impl MetadataLog for MockLog {
 
     fn transfer(&self, _to: BrokerId) -> BoxFuture<'static, Result<(), TransferError>> {
         Box::pin(async { Err(TransferError::NotLeader) })
+    }
+
+    fn cluster_image(&self) -> Arc<Image> {
+        Arc::new(self.image().cluster_only())
+    }
+
+    fn subscribe_cluster(&self) -> watch::Receiver<Arc<Image>> {
+        self.subscribe()
+    }
+
+    fn progress(&self) -> Vec<MemberProgress> {
+        Vec::new()
+    }
+
+    fn fingerprint(&self) -> Option<Fingerprint> {
+        None
     }
 
     fn timeline(&self) -> Arc<Timeline> {

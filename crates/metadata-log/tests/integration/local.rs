@@ -542,11 +542,11 @@ async fn oversized_entry_fails_rest_of_proposal_but_not_the_log() {
 async fn log_with_unknown_record_type_fails_to_open() {
     let disk = new_disk(1);
     let log = open(&disk, one_segment()).await.expect("the log opens");
-    let records = vec![Record::FeatureLevel(FeatureLevel { level: 1 })];
+    let records = vec![Record::FeatureLevel(FeatureLevel { level: 6 })];
     with_timeout(log.propose(next_proposal(&*log, records))).await.expect("the proposal commits");
     with_timeout(log.close()).await;
     disk.corrupt(&segments(&disk)[0], |bytes| {
-        let record = Record::FeatureLevel(FeatureLevel { level: 1 }).encode();
+        let record = Record::FeatureLevel(FeatureLevel { level: 6 }).encode();
         let at =
             bytes.windows(record.len()).position(|window| window == record).expect("the segment contains the record");
         bytes[at] = 0x77;

@@ -3,7 +3,6 @@
 mod common;
 mod conformance;
 mod controller;
-mod format_1;
 mod leadership;
 mod local;
 mod queues;

@@ -15,9 +15,11 @@ use chronik_env::random::Random;
 use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_env::task::{Job, Tasks};
 use chronik_metadata::Record;
+use chronik_metadata::error::GroupError;
 use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::record::{GroupMember, GroupRecord, QuorumMember};
 use chronik_metadata::request::{Activate, JoinQuorum, JoinedQuorum, StoreGroup};
+use chronik_metadata::{Request, Response};
 use chronik_metadata_log::log::raft::{LogPosition, Peers, SurvivingLog};
 use chronik_metadata_log::{
     ControllerHandle, ControllerOptions, ElectionCounts, Forward, Lane, LocalLog, LocalOptions, MetadataLog, OpenedLog,
@@ -236,7 +238,7 @@ impl TestCluster {
                 let first = self.random.next_u64() as usize % controllers.len();
                 controllers.rotate_left(first);
                 for (id, controller) in controllers {
-                    match timeout(Duration::from_secs(3), controller.store_group(group(name))).await {
+                    match timeout(Duration::from_secs(3), store_group(&controller, group(name))).await {
                         Ok(Ok(stored)) => return stored.is_ok().then_some(id),
                         Ok(Err(SubmitError::NotController)) => {}
                         Ok(Err(_)) | Err(_) => return None,
@@ -309,7 +311,7 @@ async fn forwarded_write_is_visible_locally_on_response() {
     for n in 0..30 {
         let name = format!("g{n}");
         let (id, controller) = cluster.controllers().remove(n % 3);
-        let stored = with_timeout(controller.store_group(group(&name))).await;
+        let stored = with_timeout(store_group(&controller, group(&name))).await;
         assert_eq!(stored, Ok(Ok(())), "write through node {id}");
         assert!(controller.image().group(&name).is_some(), "the group must be visible on node {id} immediately");
     }
@@ -473,7 +475,7 @@ async fn forced_recovery_makes_survivor_the_only_voter() {
     };
     with_timeout(old_quorum_elects).await;
     let first = cluster.running.lock()[&1].controller.clone();
-    assert_eq!(with_timeout(first.store_group(group("beside"))).await, Ok(Ok(())));
+    assert_eq!(with_timeout(store_group(&first, group("beside"))).await, Ok(Ok(())));
     assert_eq!(first.controller(), Some(BrokerId(1)));
     let reason = first.image().controller_election().map(|election| election.reason.clone());
     assert_eq!(reason.as_deref(), Some("An operator recovered the metadata quorum by force from this node."));
@@ -550,5 +552,15 @@ async fn acknowledged_writes_survive_crashes_and_partitions() {
         for id in MEMBERS {
             cluster.crash(id, CrashMode::KeepNone);
         }
+    }
+}
+
+async fn store_group(
+    controller: &ControllerHandle,
+    request: StoreGroup,
+) -> Result<Result<(), GroupError>, SubmitError> {
+    match controller.submit(Request::StoreGroup(request)).await? {
+        Response::GroupWrite(result) => Ok(result),
+        other => panic!("{other:?}"),
     }
 }

@@ -1,4 +1,4 @@
-//! The ways in which a cluster has less redundancy than its operator may expect (decision 0068).
+//! The ways in which a cluster has less redundancy than its operator may expect (`docs/decisions/operations.md`).
 
 use std::collections::BTreeMap;
 

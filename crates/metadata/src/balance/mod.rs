@@ -1,4 +1,5 @@
-//! Plans the reassignments that balance a cluster, drain nodes or change a replication factor (decision 0060).
+//! Plans the reassignments that balance a cluster, drain nodes or change a replication factor
+//! (`docs/decisions/tools.md`).
 //!
 //! The three operations differ only in which replicas they may move. They then pursue the same goals, and never
 //! sacrifice an earlier goal for a later one:
@@ -64,7 +65,7 @@ pub struct PartitionReplicas {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Obstacle {
     /// A replica is offline or out of sync.
-    UnderReplicated,
+    ReplicaUnavailable,
     /// The partition has no leader from which new replicas could copy it.
     NoLeader,
     /// Too few available nodes have no replica of the partition yet.
@@ -92,7 +93,7 @@ pub fn balance(nodes: &[Node], partitions: &[PartitionReplicas]) -> Plan {
         if partition.replicas.iter().all(is_in_sync) {
             layout.partitions[index].freedom = Freedom::All;
         } else {
-            obstacles.push((index, Obstacle::UnderReplicated));
+            obstacles.push((index, Obstacle::ReplicaUnavailable));
         }
     }
     finish(layout, obstacles)

@@ -1,4 +1,5 @@
-//! Keeps a broker with a full or slow disk in service for the partitions that depend on it (decision 0068).
+//! Keeps a broker with a full or slow disk in service for the partitions that depend on it
+//! (`docs/decisions/failover.md`).
 //!
 //! Such a broker is normally fenced. If that would take a partition offline or below `min.insync.replicas`, the broker
 //! is *spared*: it hands over its leaderships and leaves only the ISRs that can do without it. It must keep applying

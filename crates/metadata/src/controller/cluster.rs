@@ -2,7 +2,6 @@
 
 use super::{ControllerConfig, EntryBuilder};
 use crate::error::ActivateError;
-use crate::feature_level::Feature;
 use crate::record::{ClusterCreated, ControllerElected, FeatureLevel, Record};
 use crate::request::Activate;
 
@@ -31,11 +30,7 @@ impl EntryBuilder<'_> {
         }
         let is_new = self.image.cluster_id().is_none();
         self.add_unchecked(records);
-        let reason = match self.image.supports(Feature::ChangeReasons) {
-            true if is_new => "The node created the cluster.".to_owned(),
-            true => request.reason,
-            false => String::new(),
-        };
+        let reason = if is_new { "The node created the cluster.".to_owned() } else { request.reason };
         let elected = ControllerElected { controller_id: request.node_id.0, elected_ms: self.now_ms, reason };
         self.add_unchecked(vec![Record::ControllerElected(elected)]);
         Ok(())

@@ -1,5 +1,5 @@
-//! Advances the removal bound of a partition to the lowest offset that its replicas report as compacted (decision
-//! 0046).
+//! Advances the removal bound of a partition to the lowest offset that its replicas report as compacted
+//! (`docs/decisions/compaction.md`).
 
 use std::collections::BTreeMap;
 

@@ -4,30 +4,20 @@ use std::collections::BTreeSet;
 
 use chronik_protocol::MAX_STRING_BYTES;
 
-use super::EntryBuilder;
+use super::{EntryBuilder, distinct};
 use crate::error::{LimitError, SetConfigsError};
 use crate::image::{RESOURCE_BROKER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP, RESOURCE_TOPIC};
+use crate::image::{WRITE_STATE, is_restoring};
 use crate::record::{Config, Record};
 use crate::request::{ConfigResource, ResourceChanges, SetConfigs, SetConfigsResult};
 
 impl EntryBuilder<'_> {
     /// Applies config changes and returns one result per distinct resource, in order of first occurrence.
     pub(super) fn set_configs(&mut self, request: SetConfigs) -> Vec<SetConfigsResult> {
-        let mut seen = BTreeSet::new();
-        let mut duplicates = BTreeSet::new();
-        for changes in &request.resources {
-            if !seen.insert(changes.resource.clone()) {
-                duplicates.insert(changes.resource.clone());
-            }
-        }
-        let mut results = Vec::with_capacity(seen.len());
-        for changes in request.resources {
-            let resource = changes.resource.clone();
-            if !seen.remove(&resource) {
-                continue;
-            }
-            let duplicate = duplicates.contains(&resource);
-            let result = if duplicate { Err(SetConfigsError::DuplicateResource) } else { self.set_resource(changes) };
+        let mut results = Vec::new();
+        for (resource, changes) in distinct(request.resources, |changes| changes.resource.clone()) {
+            let result =
+                changes.ok_or(SetConfigsError::DuplicateResource).and_then(|changes| self.set_resource(changes));
             results.push(SetConfigsResult { resource, result });
         }
         results
@@ -42,13 +32,18 @@ impl EntryBuilder<'_> {
         let before = self.image.configs(&request.resource);
         let mut after = before.clone();
         if request.replace {
-            after.retain(|key, _| keys.contains(key.as_str()));
+            // A tool that does not know the write state must not end a restore.
+            after.retain(|key, _| keys.contains(key.as_str()) || key == WRITE_STATE);
         }
         for (key, value) in &request.changes {
             match value {
                 Some(value) => after.insert(key.clone(), value.clone()),
                 None => after.remove(key),
             };
+        }
+        // A topic that has been writable can have open transactions, and records that producers have written.
+        if is_restoring(&after) && !is_restoring(before) {
+            return Err(SetConfigsError::CannotStartRestoring);
         }
         if after.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > self.limits.max_config_bytes {
             return Err(LimitError::ConfigBytes(self.limits.max_config_bytes).into());

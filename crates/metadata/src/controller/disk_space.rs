@@ -1,4 +1,5 @@
-//! Predicts the free disk space that each broker will have when all of its replicas have caught up (decision 0068).
+//! Predicts the free disk space that each broker will have when all of its replicas have caught up
+//! (`docs/decisions/operations.md`).
 
 use std::collections::BTreeMap;
 
@@ -16,6 +17,7 @@ const REPLICA_OVERHEAD_BYTES: u64 = 16 * 1024;
 const REPORT_TIMEOUT_MS: u64 = 10_000;
 
 /// The latest reports of the brokers. They are collected only while the controller has replicas to move.
+#[derive(Default)]
 pub(super) struct DiskReports {
     /// Each broker's report, with the monotonic time in milliseconds at which it arrived.
     by_broker: BTreeMap<BrokerId, (u64, ReportDiskSpace)>,
@@ -39,16 +41,11 @@ pub(super) struct DiskForecast {
 
 impl DiskReports {
     pub fn new(now_ms: u64) -> Self {
-        DiskReports {
-            by_broker: BTreeMap::new(),
-            sizes: BTreeMap::new(),
-            min_offset: Offset(0),
-            waiting_since_ms: now_ms,
-        }
+        DiskReports { waiting_since_ms: now_ms, ..DiskReports::default() }
     }
 
     pub fn add(&mut self, now_ms: u64, image: &Image, mut report: ReportDiskSpace) {
-        let is_current = image.broker(report.broker_id).is_some_and(|broker| broker.epoch == report.broker_epoch);
+        let is_current = image.has_broker_epoch(report.broker_id, report.broker_epoch);
         if is_current && report.metadata_offset >= self.min_offset {
             self.sizes.extend(by_key(&std::mem::take(&mut report.leading)));
             self.by_broker.insert(report.broker_id, (now_ms, report));

@@ -18,26 +18,16 @@ use chronik_protocol::types::{BrokerId, PartitionId, TopicId};
 
 use super::EntryBuilder;
 use super::reassignments::ReplicaAssignment;
+use crate::availability::configured_min_isr;
 use crate::entry::RECORD_OVERHEAD;
 use crate::error::AlterPartitionError;
-use crate::feature_level::Feature;
-use crate::image::{Broker, Configs, MIN_INSYNC_REPLICAS, Partition, Topic};
+use crate::image::{Broker, Configs, Partition, Topic};
 use crate::record::{BrokerList, PartitionChange, Record};
 use crate::request::{AlterPartition, ConfigResource};
 
 /// The maximum size of a metadata log entry that changes partitions after brokers are fenced or unfenced. It fits about
 /// 10,000 partition changes.
 const MAX_BATCH_BYTES: usize = 512 * 1024;
-
-/// Returns `min.insync.replicas` from `configs`, or `None` if it is unset or not a number.
-fn configured_min_isr(configs: &Configs) -> Option<usize> {
-    configs.get(MIN_INSYNC_REPLICAS)?.trim().parse().ok()
-}
-
-/// Returns whether the ISR is large enough to commit records.
-pub(super) fn meets_min_isr(replication_factor: usize, isr_size: usize, min_insync_replicas: MinIsr) -> bool {
-    isr_size >= min_insync_replicas.of(replication_factor)
-}
 
 /// Returns the ISR without fenced brokers or, if that would be empty, the first unfenced ELR member. With
 /// `compares_logs`, that applies only to a partition's sole replica. Returns `None` if the ISR does not change.
@@ -104,15 +94,9 @@ impl EntryBuilder<'_> {
         index: PartitionId,
         partition: &Partition,
         isr: Vec<BrokerId>,
-        min_insync_replicas: MinIsr,
     ) -> Record {
-        self.assignment_change_record(
-            topic,
-            index,
-            partition,
-            ReplicaAssignment { isr, ..ReplicaAssignment::from_partition(partition) },
-            min_insync_replicas,
-        )
+        let assignment = ReplicaAssignment { isr, ..ReplicaAssignment::from_partition(partition) };
+        self.assignment_change_record(topic, index, partition, assignment, self.image.min_insync_replicas(topic))
     }
 
     /// Returns the record that sets a partition's replicas and ISR and updates its leader and ELR accordingly.
@@ -128,7 +112,7 @@ impl EntryBuilder<'_> {
         let assignment = assignment.maybe_complete(partition, min_insync_replicas);
         let replication_factor = assignment.replication_factor();
         let ReplicaAssignment { replicas, isr, adding, removing, is_automatic_move, intended_replicas } = assignment;
-        let elr: Vec<_> = if meets_min_isr(replication_factor, isr.len(), min_insync_replicas) {
+        let elr: Vec<_> = if isr.len() >= min_insync_replicas.of(replication_factor) {
             Vec::new()
         } else {
             replicas.iter().copied().filter(|id| !isr.contains(id) && partition.is_in_isr_or_elr(*id)).collect()
@@ -142,8 +126,6 @@ impl EntryBuilder<'_> {
             before.iter().any(|id| !replicas.contains(id)) || replicas.iter().any(|id| !before.contains(id));
         let changed = |before: &[BrokerId], ids: Vec<BrokerId>| (ids != before).then(|| BrokerList::new(&ids));
         Record::PartitionChange(PartitionChange {
-            topic_id: topic.id.into(),
-            partition: index.0,
             replicas: changed(partition.replicas(), replicas),
             isr: Some(BrokerList::new(&isr)),
             elr: changed(partition.elr(), elr),
@@ -153,8 +135,7 @@ impl EntryBuilder<'_> {
             intended_replicas: (intended_replicas != partition.intended_replicas).then_some(intended_replicas.into()),
             leader: leader_changed.then_some(leader.0),
             leader_epoch: (leader_changed || replicas_changed).then(|| partition.leader_epoch.saturating_add(1).0),
-            partition_epoch: Some(partition.partition_epoch + 1),
-            ..PartitionChange::default()
+            ..partition.next_change(topic.id, index)
         })
     }
 
@@ -171,38 +152,23 @@ impl EntryBuilder<'_> {
         let may_move =
             |partition: &Partition| avoided.contains(&partition.leader) || self.reachability.has_broken_links();
         let are_silent = |ids: &[BrokerId]| ids.iter().all(|id| self.reachability.is_silent(*id));
-        let max_bytes = self.max_batch_bytes();
-        let compares_logs = self.image.supports(Feature::LogReports) && !is_injected(Fault::ElectionIgnoresLogs);
-        let mut records = Vec::new();
-        let mut bytes = 0;
-        for topic in self.image.topics() {
-            for (index, partition) in topic.indexed_partitions() {
-                let isr = updated_isr(partition, &unfenced, compares_logs);
-                // Silent followers may be dead. They enter the ELR with their leader, so the first to return can lead.
-                let has_no_successor =
-                    |isr: &[BrokerId]| partition.leader >= 0 && !isr.contains(&partition.leader) && are_silent(isr);
-                let isr = isr.map(|isr| if compares_logs && has_no_successor(&isr) { Vec::new() } else { isr });
-                let isr =
-                    isr.or_else(|| self.image.isr_without(topic, partition, spared).filter(|isr| !are_silent(isr)));
-                let isr = isr.or_else(|| may_move(partition).then(|| self.handover_isr(topic, partition))?);
-                let can_complete = || {
-                    partition.is_reassigning()
-                        && ReplicaAssignment::from_partition(partition)
-                            .can_complete(partition, self.min_insync_replicas_of(topic.name()))
-                };
-                let Some(isr) = isr.or_else(|| can_complete().then(|| partition.isr().to_vec())) else {
-                    continue;
-                };
-                let record =
-                    self.isr_change_record(topic, index, partition, isr, self.min_insync_replicas_of(topic.name()));
-                bytes += record.encoded_len() + RECORD_OVERHEAD;
-                if bytes > max_bytes && !records.is_empty() {
-                    return records;
-                }
-                records.push(record);
-            }
-        }
-        records
+        let compares_logs = !is_injected(Fault::ElectionIgnoresLogs);
+        self.batch_of_changes(|topic, index, partition| {
+            let isr = updated_isr(partition, &unfenced, compares_logs);
+            // Silent followers may be dead. They enter the ELR with their leader, so the first to return can lead.
+            let has_no_successor =
+                |isr: &[BrokerId]| partition.leader >= 0 && !isr.contains(&partition.leader) && are_silent(isr);
+            let isr = isr.map(|isr| if compares_logs && has_no_successor(&isr) { Vec::new() } else { isr });
+            let isr = isr.or_else(|| self.image.isr_without(topic, partition, spared).filter(|isr| !are_silent(isr)));
+            let isr = isr.or_else(|| may_move(partition).then(|| self.handover_isr(topic, partition))?);
+            let can_complete = || {
+                partition.is_reassigning()
+                    && ReplicaAssignment::from_partition(partition)
+                        .can_complete(partition, self.image.min_insync_replicas(topic))
+            };
+            let isr = isr.or_else(|| can_complete().then(|| partition.isr().to_vec()))?;
+            Some(self.isr_change_record(topic, index, partition, isr))
+        })
     }
 
     /// Returns the next batch of metadata records that remove a node from ISRs and ELRs after it lost data. The batch
@@ -214,16 +180,20 @@ impl EntryBuilder<'_> {
     /// If `has_records` is true, the node lost only its metadata log. It is removed only where another unfenced replica
     /// is in the ISR or ELR.
     pub(super) fn isr_removal_records(&self, node_id: BrokerId, has_records: bool) -> Vec<Record> {
+        self.batch_of_changes(|topic, index, partition| {
+            let is_complete_and_live = |id| partition.is_in_isr_or_elr(id) && self.is_serving(id);
+            let is_alternative = |id: &BrokerId| *id != node_id && (!has_records || is_complete_and_live(*id));
+            let must_leave = partition.is_in_isr_or_elr(node_id) && partition.replicas().iter().any(is_alternative);
+            must_leave.then(|| self.isr_removal_record(topic.id, index, partition, node_id))
+        })
+    }
+
+    /// Collects the records that `change` returns for the partitions, until a batch is full.
+    fn batch_of_changes(&self, change: impl Fn(&Topic, PartitionId, &Partition) -> Option<Record>) -> Vec<Record> {
         let mut records = Vec::new();
         let mut bytes = 0;
         for topic in self.image.topics() {
-            for (index, partition) in topic.indexed_partitions() {
-                let is_complete_and_live = |id| partition.is_in_isr_or_elr(id) && self.is_serving(id);
-                let is_alternative = |id: &BrokerId| *id != node_id && (!has_records || is_complete_and_live(*id));
-                if !partition.replicas().iter().any(is_alternative) || !partition.is_in_isr_or_elr(node_id) {
-                    continue;
-                }
-                let record = self.isr_removal_record(topic.id, index, partition, node_id);
+            for record in topic.indexed_partitions().filter_map(|(index, partition)| change(topic, index, partition)) {
                 bytes += record.encoded_len() + RECORD_OVERHEAD;
                 if bytes > self.max_batch_bytes() && !records.is_empty() {
                     return records;
@@ -248,29 +218,17 @@ impl EntryBuilder<'_> {
         let is_leader = partition.leader == id;
         let min_isr = self.image.topic_by_id(topic_id).map_or(1, |topic| self.min_isr_of(topic, partition));
         Record::PartitionChange(PartitionChange {
-            topic_id: topic_id.into(),
-            partition: index.0,
             leader: is_leader.then(|| self.elect_leader(id, partition.replicas(), &isr, min_isr).0),
             isr: Some(BrokerList::new(&isr)),
             elr: Some(BrokerList::new(&without_broker(partition.elr()))),
             leader_epoch: is_leader.then(|| partition.leader_epoch.saturating_add(1).0),
-            partition_epoch: Some(partition.partition_epoch + 1),
-            ..PartitionChange::default()
+            ..partition.next_change(topic_id, index)
         })
     }
 
     /// Returns the number of in-sync replicas that a partition needs to commit records.
     pub(super) fn min_isr_of(&self, topic: &Topic, partition: &Partition) -> usize {
-        self.min_insync_replicas_of(topic.name()).of(partition.replication_factor())
-    }
-
-    pub(super) fn min_insync_replicas_of(&self, topic: &str) -> MinIsr {
-        self.min_insync_replicas_with(self.image.topic_configs(topic))
-    }
-
-    /// Returns `min.insync.replicas` for a topic that has the given configs.
-    pub(super) fn min_insync_replicas_with(&self, topic_configs: &Configs) -> MinIsr {
-        MinIsr(configured_min_isr(topic_configs).or_else(|| configured_min_isr(self.image.broker_configs(None))))
+        self.image.min_insync_replicas(topic).of(partition.replication_factor())
     }
 
     /// Returns the records that clear the ELR of each partition whose ISR satisfies the new `min.insync.replicas` in
@@ -294,10 +252,9 @@ impl EntryBuilder<'_> {
             };
             let min = MinIsr(min);
             for (index, partition) in topic.indexed_partitions() {
-                if !partition.elr().is_empty()
-                    && meets_min_isr(partition.replication_factor(), partition.isr().len(), min)
-                {
-                    records.push(self.isr_change_record(topic, index, partition, partition.isr().to_vec(), min));
+                if !partition.elr().is_empty() && !partition.replica_counts().is_under_min_isr(min) {
+                    let unchanged = ReplicaAssignment::from_partition(partition);
+                    records.push(self.assignment_change_record(topic, index, partition, unchanged, min));
                 }
             }
         }
@@ -314,20 +271,16 @@ impl EntryBuilder<'_> {
         spared: &[BrokerId],
     ) -> Result<(), AlterPartitionError> {
         let AlterPartition { broker_id, broker_epoch, topic_id, partition: index, isr, .. } = request;
-        if self.image.broker(broker_id).map(|broker| broker.epoch) != Some(broker_epoch) {
-            return Err(AlterPartitionError::StaleBrokerEpoch { broker: broker_id, requested: broker_epoch });
+        if !self.image.has_broker_epoch(broker_id, broker_epoch) {
+            return Err(AlterPartitionError::StaleBrokerEpoch);
         }
         let topic = self.image.topic_by_id(topic_id).ok_or(AlterPartitionError::UnknownTopic(topic_id))?;
         let partition = topic.partition(index).ok_or(AlterPartitionError::UnknownPartition(index))?;
         if request.leader_epoch != partition.leader_epoch {
-            let current = partition.leader_epoch;
-            let requested = request.leader_epoch;
-            return Err(AlterPartitionError::LeaderEpoch { current, requested });
+            return Err(AlterPartitionError::LeaderEpoch);
         }
         if request.partition_epoch != partition.partition_epoch {
-            let current = partition.partition_epoch;
-            let requested = request.partition_epoch;
-            return Err(AlterPartitionError::PartitionEpoch { current, requested });
+            return Err(AlterPartitionError::PartitionEpoch);
         }
         let members: BTreeSet<_> = isr.iter().map(|(id, _)| *id).collect();
         let is_replica = |id: &BrokerId| partition.replicas().contains(id);
@@ -351,7 +304,15 @@ impl EntryBuilder<'_> {
             return Err(AlterPartitionError::Ineligible(*id));
         }
         let isr = isr.into_iter().map(|(id, _)| id).collect();
-        let record = self.isr_change_record(topic, index, partition, isr, self.min_insync_replicas_of(topic.name()));
+        let record = self.isr_change_record(topic, index, partition, isr);
         Ok(self.try_add(vec![record])?)
+    }
+}
+
+impl Partition {
+    /// Returns a change that only starts the next partition epoch.
+    pub(super) fn next_change(&self, topic_id: TopicId, index: PartitionId) -> PartitionChange {
+        let partition_epoch = Some(self.partition_epoch + 1);
+        PartitionChange { topic_id: topic_id.into(), partition: index.0, partition_epoch, ..PartitionChange::default() }
     }
 }

@@ -6,13 +6,12 @@ use chronik_protocol::types::{PartitionId, PartitionKey};
 
 use super::EntryBuilder;
 use crate::error::GroupError;
-use crate::feature_level::Feature;
 use crate::image::{CommittedOffset, Group, group_bytes, offset_bytes};
 use crate::record::{
     GroupRecord, OffsetCommit, PartitionOffset, Rebalance, Record, RemoveConsumerMembers, RemoveGroup, RemoveOffsets,
     TopicOffsets, TopicPartitions,
 };
-use crate::request::{CommitOffsets, DeleteOffsets, RemoveGroups, StoreConsumerGroup, StoreGroup};
+use crate::request::{CommitOffsets, DeleteOffsets, NewOffset, RemoveGroups, StoreConsumerGroup, StoreGroup};
 
 /// The maximum size in bytes of the reason for a rebalance. A group coordinator's reasons are shorter.
 const MAX_REASON_BYTES: usize = 4096;
@@ -47,7 +46,7 @@ impl EntryBuilder<'_> {
     /// size limit, so that it never makes a rebalance fail.
     fn store_with_reason(&mut self, records: Vec<Record>, mut rebalance: Rebalance) -> Result<(), GroupError> {
         self.try_add(records)?;
-        if !rebalance.reason.is_empty() && self.image.supports(Feature::ChangeReasons) {
+        if !rebalance.reason.is_empty() {
             rebalance.reason.truncate(rebalance.reason.floor_char_boundary(MAX_REASON_BYTES));
             self.add_unchecked(vec![Record::Rebalance(rebalance)]);
         }
@@ -69,12 +68,9 @@ impl EntryBuilder<'_> {
             topics.into_iter().filter(|(topic_id, _)| self.image.consumable_by_id(*topic_id).is_some())
         {
             let partitions = offsets.into_iter().map(|new| PartitionOffset {
-                partition: new.partition.0,
-                offset: new.offset.0,
-                leader_epoch: (new.leader_epoch >= 0).then_some(new.leader_epoch.0),
-                metadata: new.metadata,
                 committed_ms: self.now_ms,
                 expires_ms: retention_ms.map(|retention_ms| self.now_ms.saturating_add(retention_ms)),
+                ..new.into()
             });
             let partitions: Vec<_> = partitions.collect();
             for new in &partitions {
@@ -185,5 +181,12 @@ impl EntryBuilder<'_> {
         }
         records.push(Record::RemoveOffsets(RemoveOffsets { group_id, topics }));
         Ok(self.try_add(records)?)
+    }
+}
+
+impl From<NewOffset> for PartitionOffset {
+    fn from(NewOffset { partition, offset, leader_epoch, metadata }: NewOffset) -> Self {
+        let leader_epoch = (leader_epoch >= 0).then_some(leader_epoch.0);
+        PartitionOffset { partition: partition.0, offset: offset.0, leader_epoch, metadata, ..Self::default() }
     }
 }

@@ -1,7 +1,8 @@
 //! Chooses the leader of a partition with an empty ISR by comparing the logs that its replicas have reported.
 //!
 //! Every ELR member once had all committed records, but one that has crashed may have lost some since. The choice
-//! therefore comes with a delay, which gives better replicas time to report. Decision 0043 explains the rules.
+//! therefore comes with a delay, which gives better replicas time to report. `docs/decisions/failover.md` explains the
+//! rules.
 
 use chronik_protocol::types::BrokerId;
 

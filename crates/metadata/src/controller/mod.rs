@@ -32,15 +32,17 @@ mod unclean_recovery;
 mod upgrades;
 mod voters;
 
+use std::collections::BTreeMap;
+
+use chronik_protocol::rng::Rng;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
 use crate::availability::WithheldMoves;
 use crate::entry::RECORD_OVERHEAD;
-use crate::error::{HeartbeatError, JoinQuorumError, LimitError, TransactionError};
-use crate::feature_level::{Feature, LATEST_LEVEL};
-use crate::ids::TopicIdGenerator;
+use crate::error::{GroupError, HeartbeatError, JoinQuorumError, LimitError, TransactionError};
+use crate::feature_level::LATEST_LEVEL;
 use crate::image::Image;
-use crate::record::Record;
+use crate::record::{Record, TestMarker};
 use crate::request::{
     Activate, BrokerHeartbeat, ConfigResource, CoordinatorWrite, HeartbeatResponse, Limits, LogTrust, Request,
     Response, WriteLimits,
@@ -160,7 +162,7 @@ pub struct Controller {
     /// The internal request that made this node the active controller. It is kept because it contains this node's IDs
     /// and address.
     activation: Activate,
-    topic_ids: TopicIdGenerator,
+    topic_ids: Rng,
     compaction_reports: CompactionReports,
     config: ControllerConfig,
     sessions: BrokerSessions,
@@ -190,7 +192,7 @@ impl Controller {
             activation: Activate::default(),
             pending_image: image,
             epoch,
-            topic_ids: TopicIdGenerator::new(seed),
+            topic_ids: Rng(seed),
             compaction_reports: CompactionReports::default(),
             config,
             sessions,
@@ -358,7 +360,10 @@ impl Controller {
                 let is_coordinator =
                     |group_id: &str| self.pending_image.is_coordinator_since(broker_id, group_id, since_offset);
                 if !write.group_ids().into_iter().all(is_coordinator) {
-                    return Decision { records: Vec::new(), response: write.not_coordinator_response() };
+                    return Decision {
+                        records: Vec::new(),
+                        response: Response::GroupWrite(Err(GroupError::NotCoordinator)),
+                    };
                 }
                 (*write.request, write.limits)
             }
@@ -429,14 +434,14 @@ impl Controller {
                 self.replacements.add_report(&builder.image, r);
                 Response::ReportDiskSpace(())
             }
-            Request::StoreGroup(r) => Response::StoreGroup(builder.store_group(r)),
+            Request::StoreGroup(r) => Response::GroupWrite(builder.store_group(r)),
             Request::ReportCompaction(r) => {
                 Response::ReportCompaction(builder.report_compaction(&r, &mut self.compaction_reports))
             }
-            Request::StoreConsumerGroup(r) => Response::StoreConsumerGroup(builder.store_consumer_group(r)),
-            Request::CommitOffsets(r) => Response::CommitOffsets(builder.commit_offsets(r, write_limits.budget)),
-            Request::RemoveGroups(r) => Response::RemoveGroups(builder.remove_groups(r)),
-            Request::DeleteOffsets(r) => Response::DeleteOffsets(builder.delete_offsets(r)),
+            Request::StoreConsumerGroup(r) => Response::GroupWrite(builder.store_consumer_group(r)),
+            Request::CommitOffsets(r) => Response::GroupWrite(builder.commit_offsets(r, write_limits.budget)),
+            Request::RemoveGroups(r) => Response::GroupWrite(builder.remove_groups(r)),
+            Request::DeleteOffsets(r) => Response::GroupWrite(builder.delete_offsets(r)),
             Request::AlterQuotas(r) => Response::AlterQuotas(builder.alter_quotas(r)),
             Request::AlterScramCredentials(r) => Response::AlterScramCredentials(builder.alter_scram_credentials(r)),
             Request::CreateDelegationToken(r) => Response::CreateDelegationToken(builder.create_delegation_token(r)),
@@ -448,10 +453,14 @@ impl Controller {
             Request::ChangeLogStarts(all) => {
                 Response::ChangeLogStarts(all.into_iter().map(|r| builder.change_log_start(r)).collect())
             }
-            Request::CoordinatorWrite(r) => r.not_coordinator_response(),
+            Request::WriteTestMarker => {
+                builder.add_unchecked(vec![Record::TestMarker(TestMarker { time_ms: now_ms })]);
+                Response::WriteTestMarker
+            }
+            Request::CoordinatorWrite(_) => Response::GroupWrite(Err(GroupError::NotCoordinator)),
             // The coordinator crate handles this request through `Controller::build_entry`.
             Request::Transactions(r) => {
-                Response::Transactions(vec![Err(TransactionError::Unsupported); r.operations.len()])
+                Response::Transactions(vec![Err(TransactionError::NotCoordinator); r.operations.len()])
             }
             Request::JoinQuorum(r) => {
                 let joined = builder.join_quorum(r, &self.activation);
@@ -531,10 +540,7 @@ impl<'a> EntryBuilder<'a> {
 
     /// Adds all of `records` to the log entry being built and applies them to its image. Adds none of them if the entry
     /// would exceed its size limit.
-    fn try_add(&mut self, mut records: Vec<Record>) -> Result<(), LimitError> {
-        if !self.image.supports(Feature::GroupOwners) {
-            records.iter_mut().for_each(Record::clear_owner);
-        }
+    fn try_add(&mut self, records: Vec<Record>) -> Result<(), LimitError> {
         let bytes = self.bytes + records.iter().map(|record| record.encoded_len() + RECORD_OVERHEAD).sum::<usize>();
         if bytes > self.max_bytes {
             return Err(LimitError::EntryBytes(self.max_bytes));
@@ -553,9 +559,9 @@ impl<'a> EntryBuilder<'a> {
     /// limit. The caller must ensure that their size is bounded.
     fn add_unchecked(&mut self, records: Vec<Record>) {
         for record in &records {
-            let feature = record.feature();
+            let required = record.required_level();
             let level = self.image.feature_level();
-            assert!(self.image.supports(feature), "a record needs {feature:?}, but the feature level is {level}");
+            assert!(self.image.supports(required), "a record needs feature level {required}, but the level is {level}");
         }
         let changed = ChangedPartitions::before(&self.image, &records);
         self.image.apply(self.offset, self.epoch, &records);
@@ -565,7 +571,7 @@ impl<'a> EntryBuilder<'a> {
 
     /// Returns whether `name` is a system topic or the metadata log.
     fn is_derived(&self, name: &str) -> bool {
-        self.image.supports(Feature::SystemTopics) && (name == META_TOPIC || self.image.system_topic(name).is_some())
+        name == META_TOPIC || self.image.system_topic(name).is_some()
     }
 
     fn check_partition_limits(&self, topic_partitions: usize, added: usize) -> Result<(), LimitError> {
@@ -581,4 +587,16 @@ impl<'a> EntryBuilder<'a> {
         }
         Ok(())
     }
+}
+
+/// Returns each distinct key in order of first occurrence, with its item, or with `None` if several items have it.
+fn distinct<T, K: Ord>(items: Vec<T>, key_of: fn(&T) -> K) -> impl Iterator<Item = (K, Option<T>)> {
+    let mut occurrences = BTreeMap::<K, usize>::new();
+    for item in &items {
+        *occurrences.entry(key_of(item)).or_default() += 1;
+    }
+    items.into_iter().filter_map(move |item| {
+        let (key, count) = occurrences.remove_entry(&key_of(&item))?;
+        Some((key, (count == 1).then_some(item)))
+    })
 }

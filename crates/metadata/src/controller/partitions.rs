@@ -1,15 +1,13 @@
 //! Adds partitions, validates manual replica assignments, advances log start offsets and bumps leader epochs after a
 //! crash.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use chronik_protocol::min_isr::MinIsr;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, PartitionKey};
 
-use super::EntryBuilder;
-use super::elections::meets_min_isr;
-use crate::error::{AssignmentError, ChangeLogStartError, CreatePartitionsError, DerivedTopicError, LimitError};
-use crate::feature_level::Feature;
+use super::{EntryBuilder, distinct};
+use crate::error::{AssignmentError, ChangeLogStartError, CreatePartitionsError, LimitError};
 use crate::placement::{self, Placement};
 use crate::record::{Id, PartitionChange, PartitionRecord, Record};
 use crate::request::{ChangeLogStart, CreatePartitions, CreatePartitionsResult, NewPartitions, RaiseLeaderEpochs};
@@ -17,17 +15,11 @@ use crate::request::{ChangeLogStart, CreatePartitions, CreatePartitionsResult, N
 impl EntryBuilder<'_> {
     /// Adds partitions to topics and returns one result per distinct topic name, in order of first occurrence.
     pub(super) fn create_partitions(&mut self, request: CreatePartitions) -> Vec<CreatePartitionsResult> {
-        let mut occurrences = BTreeMap::<String, usize>::new();
-        for topic in &request.topics {
-            *occurrences.entry(topic.name.clone()).or_default() += 1;
-        }
-        let mut results = Vec::with_capacity(occurrences.len());
-        for topic in request.topics {
-            let name = topic.name.clone();
-            let result = match occurrences.remove(&name) {
-                None => continue,
-                Some(1) => self.grow_topic(topic),
-                Some(_) => Err(CreatePartitionsError::Duplicate(name.clone())),
+        let mut results = Vec::new();
+        for (name, topic) in distinct(request.topics, |topic| topic.name.clone()) {
+            let result = match topic {
+                Some(topic) => self.grow_topic(topic),
+                None => Err(CreatePartitionsError::Duplicate(name.clone())),
             };
             results.push(CreatePartitionsResult { name, result });
         }
@@ -36,7 +28,7 @@ impl EntryBuilder<'_> {
 
     fn grow_topic(&mut self, request: NewPartitions) -> Result<(), CreatePartitionsError> {
         if self.is_derived(&request.name) {
-            return Err(DerivedTopicError(request.name).into());
+            return Err(CreatePartitionsError::Derived(request.name));
         }
         let Some(topic) = self.image.topic(&request.name) else {
             return Err(CreatePartitionsError::UnknownTopic(request.name));
@@ -50,7 +42,7 @@ impl EntryBuilder<'_> {
         }
         let added = request.count - current;
         self.check_partition_limits(request.count as usize, added as usize)?;
-        let min_isr = self.min_insync_replicas_of(&request.name);
+        let min_isr = self.image.min_insync_replicas(topic);
         let replicas = match request.assignments {
             None => placement::place(
                 &self.image,
@@ -92,8 +84,8 @@ impl EntryBuilder<'_> {
         leader_epoch: LeaderEpoch,
         min_insync_replicas: MinIsr,
     ) -> Record {
-        let (isr, mut elr): (Vec<_>, Vec<_>) = replicas.iter().partition(|broker| self.is_unfenced(**broker));
-        if meets_min_isr(replicas.len(), isr.len(), min_insync_replicas) {
+        let (isr, mut elr): (Vec<_>, Vec<_>) = replicas.iter().partition(|broker| self.is_serving(**broker));
+        if isr.len() >= min_insync_replicas.of(replicas.len()) {
             elr.clear();
         }
         let leader = self.elect_leader(BrokerId::NONE, &replicas, &isr, min_insync_replicas.of(replicas.len()));
@@ -112,10 +104,6 @@ impl EntryBuilder<'_> {
         })
     }
 
-    fn is_unfenced(&self, broker: BrokerId) -> bool {
-        self.image.broker(broker).is_some_and(|broker| !broker.fenced)
-    }
-
     /// Validates the manual assignment of one partition: the brokers must be registered and distinct, there must be
     /// `expected` of them, and at least one must be unfenced.
     pub(super) fn check_assignment(
@@ -128,7 +116,7 @@ impl EntryBuilder<'_> {
         if replicas.len() != expected {
             return Err(AssignmentError::ReplicaCountMismatch { partition, found: replicas.len(), expected });
         }
-        if !replicas.iter().any(|broker| self.is_unfenced(*broker)) {
+        if !replicas.iter().any(|broker| self.is_serving(*broker)) {
             return Err(AssignmentError::AllFenced(partition));
         }
         Ok(())
@@ -162,9 +150,8 @@ impl EntryBuilder<'_> {
         if request.offset < 0 {
             return Err(ChangeLogStartError::Offset(request.offset));
         }
-        let epoch = partition.leader_epoch;
-        if let Some(requested) = request.leader_epoch.filter(|requested| *requested != epoch) {
-            return Err(ChangeLogStartError::LeaderEpoch { current: epoch, requested });
+        if request.leader_epoch != partition.leader_epoch {
+            return Err(ChangeLogStartError::LeaderEpoch);
         }
         let current = partition.log_start_offset;
         if request.offset <= current {
@@ -181,34 +168,20 @@ impl EntryBuilder<'_> {
 
     /// Bumps the leader epoch and partition epoch of the listed partitions that the broker leads, and returns their
     /// number. Ignores a request with a stale broker epoch.
-    ///
-    /// If elections do not compare logs yet, the broker also leaves the ELR of each listed partition that has another
-    /// candidate, and those partitions are counted too.
     pub(super) fn raise_leader_epochs(&mut self, request: &RaiseLeaderEpochs) -> Result<u32, LimitError> {
-        let current = self.image.broker(request.broker_id).map(|broker| broker.epoch);
-        if request.broker_epoch.is_some() && request.broker_epoch != current {
+        if !self.image.has_broker_epoch(request.broker_id, request.broker_epoch) {
             return Ok(0);
         }
         let mut records = Vec::new();
         for &(topic_id, index) in &request.partitions {
             let Some(partition) = self.image.partition(topic_id, index) else { continue };
-            let has_other_candidate = partition.isr().len() + partition.elr().len() > 1;
-            if !self.image.supports(Feature::LogReports)
-                && partition.elr().contains(&request.broker_id)
-                && has_other_candidate
-            {
-                records.push(self.isr_removal_record(topic_id, index, partition, request.broker_id));
-            }
             let is_above = request.above_epoch >= 0 && partition.leader_epoch > request.above_epoch;
             if partition.leader != request.broker_id || is_above {
                 continue;
             }
             records.push(Record::PartitionChange(PartitionChange {
-                topic_id: topic_id.into(),
-                partition: index.0,
                 leader_epoch: Some(partition.leader_epoch.max(request.above_epoch).saturating_add(1).0),
-                partition_epoch: Some(partition.partition_epoch + 1),
-                ..PartitionChange::default()
+                ..partition.next_change(topic_id, index)
             }));
         }
         let raised = records.len() as u32;

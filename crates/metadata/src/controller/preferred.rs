@@ -76,11 +76,8 @@ impl EntryBuilder<'_> {
 /// Returns the record that moves a partition's leadership to another ISR member.
 fn leader_change(key: PartitionKey, partition: &Partition, leader: BrokerId) -> Record {
     Record::PartitionChange(PartitionChange {
-        topic_id: key.topic_id.into(),
-        partition: key.index.0,
         leader: Some(leader.0),
         leader_epoch: Some(partition.leader_epoch.saturating_add(1).0),
-        partition_epoch: Some(partition.partition_epoch + 1),
-        ..PartitionChange::default()
+        ..partition.next_change(key.topic_id, key.index)
     })
 }

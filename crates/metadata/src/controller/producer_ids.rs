@@ -11,10 +11,8 @@ impl EntryBuilder<'_> {
         request: AllocateProducerIds,
     ) -> Result<ProducerIdBlock, AllocateProducerIdsError> {
         let AllocateProducerIds { broker_id, broker_epoch, count } = request;
-        let broker = self.image.broker(broker_id).ok_or(AllocateProducerIdsError::UnknownBroker(broker_id))?;
-        if broker.epoch != broker_epoch {
-            let (broker, current, requested) = (broker_id, broker.epoch, broker_epoch);
-            return Err(AllocateProducerIdsError::StaleBrokerEpoch { broker, current, requested });
+        if !self.image.has_broker_epoch(broker_id, broker_epoch) {
+            return Err(AllocateProducerIdsError::StaleBrokerEpoch { broker: broker_id, requested: broker_epoch });
         }
         if count < 1 {
             return Err(AllocateProducerIdsError::InvalidCount(count));

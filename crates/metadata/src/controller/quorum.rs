@@ -7,7 +7,6 @@ use chronik_protocol::types::BrokerId;
 
 use super::{Controller, EntryBuilder};
 use crate::error::{JoinQuorumError, UnregisterBrokerError};
-use crate::feature_level::Feature;
 use crate::image::Image;
 use crate::record::{Endpoint, QuorumMember, Record};
 use crate::request::{Activate, DiskState, JoinQuorum, JoinedQuorum};
@@ -48,8 +47,8 @@ impl EntryBuilder<'_> {
         request: JoinQuorum,
         local: &Activate,
     ) -> Result<JoinedQuorum, JoinQuorumError> {
-        let JoinQuorum { node_id: requested, directory_id, host, port, has_log, is_empty, .. } = request;
-        let is_broker_only = request.is_broker_only && self.image.supports(Feature::NodeRoles);
+        let JoinQuorum { node_id: requested, directory_id, host, port, has_log, is_empty, is_broker_only, .. } =
+            request;
         if self.image.quorum().next().is_none() {
             self.add_unchecked(vec![Record::QuorumMember(QuorumMember {
                 member_id: self.offset.0 as u64 + 1,
@@ -159,8 +158,7 @@ impl EntryBuilder<'_> {
         is_empty: bool,
     ) -> JoinQuorumError {
         let node_id = replaced.node_id();
-        let is_alive = self.image.node(node_id).is_some_and(|broker| !broker.fenced)
-            && replaced.directory_id.uuid() != new_directory_id;
+        let is_alive = self.image.is_up(node_id) && replaced.directory_id.uuid() != new_directory_id;
         let voters = self.image.voters().count();
         let is_last = replaced.role == QuorumMember::VOTER && voters == 1;
         if is_alive || is_last || self.image.controller() == Some(node_id) {

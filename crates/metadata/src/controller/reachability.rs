@@ -1,5 +1,5 @@
 //! Tracks which brokers cannot connect to which, and decides whether that keeps a broker from leading a partition
-//! (decision 0067).
+//! (`docs/decisions/failover.md`).
 //!
 //! A report does not show which end of a link is broken. The rules therefore blame no broker, and only ask whether
 //! enough replicas could follow a given leader.

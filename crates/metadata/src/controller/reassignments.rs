@@ -8,7 +8,6 @@ use chronik_protocol::types::{BrokerId, PartitionKey};
 
 use super::{AUDIT_TOPIC_ID, EntryBuilder, META_TOPIC};
 use crate::error::ReassignmentError;
-use crate::feature_level::Feature;
 use crate::image::{Partition, RESOURCE_DERIVED_REPLICAS, RemovalBound, SYSTEM_PARTITIONS};
 use crate::record::{Config, Record};
 use crate::request::{AlterPartitionReassignments, Reassignment};
@@ -120,7 +119,7 @@ impl EntryBuilder<'_> {
     }
 
     /// Stores the replicas to report for a partition that every broker serves. No data moves, so the reassignment is
-    /// complete immediately (decision 0074).
+    /// complete immediately (`docs/decisions/groups.md`).
     fn reassign_derived(&mut self, reassignment: Reassignment, may_resize: bool) -> Result<(), ReassignmentError> {
         let index = reassignment.partition;
         let count = if reassignment.topic == META_TOPIC { 1 } else { SYSTEM_PARTITIONS };
@@ -173,7 +172,7 @@ impl EntryBuilder<'_> {
         if !only_reorders && topic.id != AUDIT_TOPIC_ID {
             assignment.intended_replicas = 0;
         }
-        let min_insync_replicas = self.min_insync_replicas_of(topic.name());
+        let min_insync_replicas = self.image.min_insync_replicas(topic);
         assignment.check_no_data_loss(partition, min_insync_replicas)?;
         if assignment == before {
             return Ok(());
@@ -182,7 +181,7 @@ impl EntryBuilder<'_> {
         // Other brokers may keep copies of the partition, so its only replica must not remove tombstones without a
         // bound.
         let key = PartitionKey { topic_id: topic.id, index };
-        if target.len() == 1 && self.image.supports(Feature::RemovalBounds) && self.image.removal_bound(key).is_none() {
+        if target.len() == 1 && self.image.removal_bound(key).is_none() {
             records.push(RemovalBound::default().record(key));
         }
         Ok(self.try_add(records)?)

@@ -1,6 +1,6 @@
-//! The reassignments that the controller starts by itself (decision 0068). They replace the replicas of *lost* brokers,
-//! which have been offline longer than `broker.replacement.timeout.ms`, and give a partition the replicas and racks
-//! that were unavailable when it was created.
+//! The reassignments that the controller starts by itself (`docs/decisions/operations.md`). They replace the replicas
+//! of *lost* brokers, which have been offline longer than `broker.replacement.timeout.ms`, and give a partition the
+//! replicas and racks that were unavailable when it was created.
 //!
 //! An old replica stays assigned until the new one is in sync. A move is withheld if it would concentrate a partition
 //! in fewer racks or fill a disk. It is canceled if the lost broker comes back or the new replica no longer fits.
@@ -306,7 +306,7 @@ impl EntryBuilder<'_> {
             if sharing(&target) > sharing(&Vec::from_iter(partition.target_replicas())) {
                 assignment.intended_replicas = assignment.intended_replicas.max(target.len() as u16);
             }
-            let min_isr = self.min_insync_replicas_of(topic.name());
+            let min_isr = self.image.min_insync_replicas(topic);
             let record = self.assignment_change_record(topic, index, partition, assignment, min_isr);
             bytes += record.encoded_len() + RECORD_OVERHEAD;
             if bytes > self.limits.max_entry_bytes {

@@ -4,7 +4,8 @@
 //! unfenced broker a full session timeout before it treats missing heartbeats as a failure.
 //!
 //! A silent broker keeps its session for the whole timeout, because it may still be acknowledging `acks=1` records that
-//! a failover would lose. Only evidence that its process has exited ends the session early (decision 0067).
+//! a failover would lose. Only evidence that its process has exited ends the session early
+//! (`docs/decisions/failover.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,6 +66,7 @@ pub enum FencingCause {
 }
 
 /// The controller's view of one broker's liveness. Times are monotonic milliseconds.
+#[derive(Default)]
 struct BrokerSession {
     /// The time of the last heartbeat, or the time at which this controller started waiting for one.
     last_contact_ms: u64,
@@ -89,16 +91,7 @@ struct BrokerSession {
 
 impl BrokerSession {
     fn new(last_contact_ms: u64) -> Self {
-        BrokerSession {
-            last_contact_ms,
-            last_active_ms: last_contact_ms,
-            broker_epoch: -1,
-            last_heartbeat: None,
-            shutdown_requested_ms: None,
-            shutdown_offset: None,
-            has_exited: false,
-            slow_disk_at_ms: None,
-        }
+        BrokerSession { last_contact_ms, last_active_ms: last_contact_ms, broker_epoch: -1, ..Self::default() }
     }
 
     /// Returns the state of the broker's disk. A disk that stands out as slow counts as full, because it has the same
@@ -109,6 +102,7 @@ impl BrokerSession {
     }
 }
 
+#[derive(Default)]
 pub(super) struct BrokerSessions {
     timeout_ms: u64,
     /// The monotonic time of the last tick.
@@ -149,16 +143,7 @@ pub(super) struct BrokerStatus {
 
 impl BrokerSessions {
     pub fn new(timeout_ms: u64) -> Self {
-        BrokerSessions {
-            timeout_ms,
-            last_tick_ms: None,
-            by_broker: BTreeMap::new(),
-            local_incarnation_id: None,
-            unreachable: BTreeSet::new(),
-            down: BTreeSet::new(),
-            fingerprints: BTreeMap::new(),
-            spared: SparedBrokers::default(),
-        }
+        BrokerSessions { timeout_ms, ..Self::default() }
     }
 
     pub fn set_raft_contacts(&mut self, contacts: &[RaftContact]) {
@@ -202,8 +187,11 @@ impl BrokerSessions {
         let BrokerHeartbeat { broker_id, broker_epoch, metadata_offset, want_shut_down, fingerprint, .. } = heartbeat;
         let broker = committed.node(broker_id).ok_or(HeartbeatError::UnknownBroker(broker_id))?;
         if broker.epoch != broker_epoch {
-            let (broker, current, requested) = (broker_id, broker.epoch, broker_epoch);
-            return Err(HeartbeatError::StaleBrokerEpoch { broker, current, requested });
+            return Err(HeartbeatError::StaleBrokerEpoch {
+                broker: broker_id,
+                current: broker.epoch,
+                requested: broker_epoch,
+            });
         }
         let session = self.by_broker.entry(broker_id).or_insert(BrokerSession::new(now_ms));
         (session.last_contact_ms, session.has_exited) = (now_ms, false);
@@ -234,11 +222,7 @@ impl BrokerSessions {
     /// Marks the brokers whose disks are much slower than those of a majority of the serving brokers. A disk that is
     /// slow only because all disks are slow is not marked.
     fn compare_disks(&mut self, now_ms: u64, image: &Image) {
-        let latency = |broker: &Broker| {
-            Some(
-                self.last_heartbeat(broker.id).filter(|heartbeat| heartbeat.broker_epoch == broker.epoch)?.sync_latency,
-            )
-        };
+        let latency = |broker: &Broker| Some(self.current_heartbeat(broker)?.sync_latency);
         let stands_out = |slow: &&Broker| {
             let Some(slow_latency) = latency(slow).filter(|latency| latency.sustained_ms > 0) else { return false };
             let is_serving = |other: &&Broker| other.id != slow.id && !other.fenced && self.is_alive(image, other.id);
@@ -282,8 +266,7 @@ impl BrokerSessions {
     /// keep serving so that clients can still fetch records and delete topics.
     fn brokers_with_disk_state(&self, image: &Image, state: DiskState) -> Vec<BrokerId> {
         let is_affected = |broker: &&Broker| {
-            self.last_heartbeat(broker.id).is_some_and(|heartbeat| heartbeat.broker_epoch == broker.epoch)
-                && self.by_broker[&broker.id].disk_state() >= state
+            self.current_heartbeat(broker).is_some() && self.by_broker[&broker.id].disk_state() >= state
         };
         // Only brokers with healthy disks are checked for liveness, because a broker that cannot write to its disk
         // appears unreachable to the Raft leader even though it is running.
@@ -326,27 +309,25 @@ impl BrokerSessions {
         self.by_broker.get(&broker_id)?.last_heartbeat.as_ref()
     }
 
+    /// Returns the last heartbeat of `broker`, unless an earlier process sent it.
+    fn current_heartbeat(&self, broker: &Broker) -> Option<&BrokerHeartbeat> {
+        self.last_heartbeat(broker.id).filter(|heartbeat| heartbeat.broker_epoch == broker.epoch)
+    }
+
     /// Returns whether a broker is known to be alive: it runs in the controller's process, or it has sent a heartbeat
     /// with its current epoch and is neither unreachable nor known to have exited.
     pub fn is_alive(&self, image: &Image, broker_id: BrokerId) -> bool {
-        let is_current = |heartbeat: &BrokerHeartbeat| {
-            image.node(broker_id).is_some_and(|broker| broker.epoch == heartbeat.broker_epoch)
-        };
+        let heartbeat = image.node(broker_id).and_then(|broker| self.current_heartbeat(broker));
         let has_exited = self.by_broker.get(&broker_id).is_some_and(|session| session.has_exited);
-        let has_heartbeat = self.last_heartbeat(broker_id).is_some_and(is_current)
-            && !has_exited
-            && !self.unreachable.contains(&broker_id);
+        let has_heartbeat = heartbeat.is_some() && !has_exited && !self.unreachable.contains(&broker_id);
         self.is_local(image, broker_id) || has_heartbeat
     }
 
     /// Returns whether all unfenced, reachable brokers other than the controller's own have applied the metadata up to
     /// `offset`. In a controlled shutdown, this means that the new partition leaders have taken over.
     fn all_have_applied(&self, committed: &Image, offset: Offset) -> bool {
-        let has_applied = |broker: &Broker| {
-            let heartbeat = self.by_broker.get(&broker.id).and_then(|session| session.last_heartbeat.as_ref());
-            heartbeat
-                .is_some_and(|heartbeat| heartbeat.broker_epoch == broker.epoch && heartbeat.metadata_offset >= offset)
-        };
+        let has_applied =
+            |broker: &Broker| self.current_heartbeat(broker).is_some_and(|last| last.metadata_offset >= offset);
         let others = committed.brokers().filter(|broker| !broker.fenced && !self.is_local(committed, broker.id));
         others.filter(|broker| !self.unreachable.contains(&broker.id)).all(has_applied)
     }

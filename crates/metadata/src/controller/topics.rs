@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_protocol::rng::Rng;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionId, TopicId, TopicName};
 
-use super::{AUDIT_TOPIC, AUDIT_TOPIC_ID, EntryBuilder, RECOVERY_EPOCH_BUMP, RESERVED_TOPICS};
+use super::{AUDIT_TOPIC, AUDIT_TOPIC_ID, EntryBuilder, RECOVERY_EPOCH_BUMP, RESERVED_TOPICS, distinct};
 use crate::error::{AssignmentError, CreateTopicError, DeleteTopicError, LimitError};
-use crate::ids::TopicIdGenerator;
+use crate::ids::new_topic_id;
 use crate::image::RESOURCE_TOPIC;
 use crate::placement::{self, Placement, RECOMMENDED_REPLICATION_FACTOR};
 use crate::record::{Config, Id, Record, RemoveTopic, TopicRecord};
@@ -17,22 +18,12 @@ use crate::request::{
 
 impl EntryBuilder<'_> {
     /// Creates topics and returns one result per distinct name, in order of first occurrence.
-    pub(super) fn create_topics(
-        &mut self,
-        topic_ids: &mut TopicIdGenerator,
-        request: CreateTopics,
-    ) -> Vec<CreateTopicResult> {
-        let mut occurrences = BTreeMap::<String, usize>::new();
-        for topic in &request.topics {
-            *occurrences.entry(topic.name.clone()).or_default() += 1;
-        }
-        let mut results = Vec::with_capacity(occurrences.len());
-        for topic in request.topics {
-            let name = topic.name.clone();
-            let result = match occurrences.remove(&name) {
-                None => continue,
-                Some(1) => self.create_topic(topic_ids, topic, request.defaults),
-                Some(_) => Err(CreateTopicError::Duplicate(name.clone())),
+    pub(super) fn create_topics(&mut self, topic_ids: &mut Rng, request: CreateTopics) -> Vec<CreateTopicResult> {
+        let mut results = Vec::new();
+        for (name, topic) in distinct(request.topics, |topic| topic.name.clone()) {
+            let result = match topic {
+                Some(topic) => self.create_topic(topic_ids, topic, request.defaults),
+                None => Err(CreateTopicError::Duplicate(name.clone())),
             };
             // A validate-only request creates no topic, so its response must not contain a topic ID.
             let hide_id = |created| {
@@ -45,7 +36,7 @@ impl EntryBuilder<'_> {
 
     fn create_topic(
         &mut self,
-        topic_ids: &mut TopicIdGenerator,
+        topic_ids: &mut Rng,
         topic: NewTopic,
         defaults: TopicDefaults,
     ) -> Result<CreatedTopic, CreateTopicError> {
@@ -59,7 +50,7 @@ impl EntryBuilder<'_> {
                 None if self.image.was_deleted(id) => return Err(CreateTopicError::Deleted(topic.name)),
                 None => id,
             },
-            None => topic_ids.next_id(|id| self.image.topic_by_id(id).is_some()),
+            None => new_topic_id(topic_ids, |id| self.image.topic_by_id(id).is_some()),
         };
         let created = CreatedTopic {
             topic_id,
@@ -76,7 +67,7 @@ impl EntryBuilder<'_> {
         // A topic that is recreated with a given ID needs a high leader epoch, because its clients reject epochs below
         // the last one they saw.
         let leader_epoch = LeaderEpoch(if topic.topic_id.is_some() { RECOVERY_EPOCH_BUMP } else { 0 });
-        let min_isr = self.min_insync_replicas_with(&topic.configs.iter().cloned().collect());
+        let min_isr = self.image.min_insync_replicas_with(&topic.configs.iter().cloned().collect());
         let partition = |(index, replicas)| self.new_partition(id, index, replicas, leader_epoch, min_isr);
         records.extend(PartitionId::enumerate(replicas).map(partition));
         records.extend(topic.configs.into_iter().map(|(key, value)| {

@@ -1,5 +1,6 @@
 //! The interface through which the transaction coordinator writes to the metadata log, and the effects of other
-//! operations on transactions (decision 0052). The coordinator's rules are in `chronik_coordinator::transaction`.
+//! operations on transactions (`docs/decisions/transactions.md`). The coordinator's rules are in
+//! `chronik_coordinator::transaction`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,13 +76,7 @@ impl Entry<'_> {
         {
             for new in offsets {
                 let key = PartitionKey { topic_id: *topic_id, index: new.partition };
-                let offset = PartitionOffset {
-                    partition: new.partition.0,
-                    offset: new.offset.0,
-                    leader_epoch: (new.leader_epoch >= 0).then_some(new.leader_epoch.0),
-                    metadata: new.metadata.clone(),
-                    ..PartitionOffset::default()
-                };
+                let offset = new.clone().into();
                 let position = unstable.map_or(0, |unstable| unstable.next_position(key));
                 added.insert(key, PendingOffset { topic_id: key.topic_id.into(), offset, position });
             }

@@ -6,14 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionKey};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionKey};
 
 use super::log_comparison::{Choice, ElectionKind, ElectionRules, Replica, choose};
 use super::sessions::BrokerStatus;
 use super::{ControllerConfig, EntryBuilder};
 use crate::entry::RECORD_OVERHEAD;
 use crate::error::LimitError;
-use crate::feature_level::Feature;
 use crate::image::{Image, Partition, Topic};
 use crate::record::{BrokerList, PartitionChange, Record};
 use crate::request::{LogReport, LogSummary, LogTrust, ReportLogs};
@@ -125,11 +124,10 @@ impl UncleanRecovery {
                 self.partitions.remove(&key);
                 continue;
             };
-            let min_isr = builder.min_insync_replicas_of(topic.name());
             // A silent ELR member may resume with all committed records until its session expires.
             let may_resume = partition.elr().iter().any(|id| builder.reachability.is_silent(*id));
             let rules = ElectionRules {
-                min_insync_replicas: min_isr.of(partition.replication_factor()),
+                min_insync_replicas: builder.min_isr_of(topic, partition),
                 timeout_ms: config.unclean_recovery_timeout_ms,
                 allows_unclean: !may_resume
                     && dynamic_setting(&builder.image, topic.name(), node_id)
@@ -148,7 +146,7 @@ impl UncleanRecovery {
             let Choice { leader, log, kind, .. } = choice;
             let record = match kind.is_unclean() {
                 true => unclean_election_record(key, partition, leader, &log),
-                false => builder.isr_change_record(topic, key.index, partition, vec![leader], min_isr),
+                false => builder.isr_change_record(topic, key.index, partition, vec![leader]),
             };
             let may_lose_records = kind != ElectionKind::Verified || log.trust == LogTrust::CrashedAsync;
             let abort = may_lose_records.then(|| builder.abort_record(key)).flatten();
@@ -174,12 +172,6 @@ impl UncleanRecovery {
         key: PartitionKey,
         partition: &Partition,
     ) -> Option<(BrokerId, Record)> {
-        if !builder.image.supports(Feature::LogReports) {
-            let leader = *partition.elr().iter().chain(partition.replicas()).find(|id| builder.is_serving(**id))?;
-            let unknown =
-                LogSummary { trust: LogTrust::Crashed, last_epoch: LeaderEpoch::UNKNOWN, end_offset: Offset(0) };
-            return Some((leader, unclean_election_record(key, partition, leader, &unknown)));
-        }
         let reports = self.partitions.get(&key).filter(|reports| reports.leader_epoch == partition.leader_epoch)?;
         let rules = ElectionRules { min_insync_replicas: 1, timeout_ms: None, allows_unclean: true };
         let choice = choose(&builder.describe_replicas(partition, reports, &self.brokers), &rules)?;
@@ -199,7 +191,7 @@ impl EntryBuilder<'_> {
         recovery: &mut UncleanRecovery,
     ) -> Result<(), LimitError> {
         let ReportLogs { broker_id, broker_epoch, reports } = request;
-        if self.image.broker(broker_id).map(|broker| broker.epoch) != Some(broker_epoch) {
+        if !self.image.has_broker_epoch(broker_id, broker_epoch) {
             return Ok(());
         }
         let mut lossy = Vec::new();
@@ -222,8 +214,7 @@ impl EntryBuilder<'_> {
             } else if log.trust == LogTrust::Incomplete && partition.is_in_isr_or_elr(broker_id) {
                 let record = if partition.isr() == [broker_id] {
                     // The last ISR member moves to the ELR, because the other replicas may have even fewer records.
-                    let min_insync_replicas = self.min_insync_replicas_of(topic.name());
-                    self.isr_change_record(topic, index, partition, Vec::new(), min_insync_replicas)
+                    self.isr_change_record(topic, index, partition, Vec::new())
                 } else {
                     self.isr_removal_record(topic_id, index, partition, broker_id)
                 };
@@ -231,11 +222,8 @@ impl EntryBuilder<'_> {
             } else if log.trust == LogTrust::Incomplete {
                 // In a new epoch, the leader cannot add the replica to the ISR because of its earlier fetches.
                 self.try_add(vec![Record::PartitionChange(PartitionChange {
-                    topic_id: topic_id.into(),
-                    partition: index.0,
                     leader_epoch: Some(leader_epoch.saturating_add(1).0),
-                    partition_epoch: Some(partition.partition_epoch + 1),
-                    ..PartitionChange::default()
+                    ..partition.next_change(topic_id, index)
                 })])?;
             } else if log.last_epoch <= leader_epoch && self.needs_election(topic, partition) {
                 recovery.store(key, leader_epoch, (broker_id, broker_epoch, log));
@@ -300,15 +288,12 @@ fn find(image: &Image, key: PartitionKey, leader_epoch: LeaderEpoch) -> Option<(
 /// other replica stays eligible.
 fn unclean_election_record(key: PartitionKey, partition: &Partition, leader: BrokerId, log: &LogSummary) -> Record {
     Record::PartitionChange(PartitionChange {
-        topic_id: key.topic_id.into(),
-        partition: key.index.0,
         isr: Some(BrokerList::new(&[leader])),
         elr: Some(BrokerList::default()),
         leader: Some(leader.0),
         // A log rejects records with an epoch below its last one.
         leader_epoch: Some(partition.leader_epoch.max(log.last_epoch).saturating_add(1).0),
-        partition_epoch: Some(partition.partition_epoch + 1),
-        ..PartitionChange::default()
+        ..partition.next_change(key.topic_id, key.index)
     })
 }
 

@@ -1,10 +1,11 @@
-//! Raises the cluster's feature level when all nodes support a higher one (decision 0050).
+//! Raises the cluster's feature level when all nodes support a higher one (`docs/decisions/operations.md`).
 
 use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::types::BrokerId;
 
 use super::ControllerConfig;
 use super::sessions::BrokerSessions;
+use crate::feature_level::is_known;
 use crate::image::Image;
 use crate::record::{FeatureLevel, Record};
 
@@ -34,5 +35,5 @@ pub(super) fn feature_level_record(
     };
     let nodes = image.nodes().map(|broker| broker.id).chain(image.quorum().map(|member| member.node_id()));
     let level = nodes.filter(|id| *id != controller).map(confirmed_level).fold(config.supported_level, u32::min);
-    (level > image.feature_level()).then_some(Record::FeatureLevel(FeatureLevel { level }))
+    (level > image.feature_level() && is_known(level)).then_some(Record::FeatureLevel(FeatureLevel { level }))
 }

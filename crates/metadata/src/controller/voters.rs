@@ -1,4 +1,5 @@
-//! Chooses the voters of the metadata quorum: an odd number of nodes, spread over the racks (decision 0068).
+//! Chooses the voters of the metadata quorum: an odd number of nodes, spread over the racks
+//! (`docs/decisions/operations.md`).
 //!
 //! If the quorum needs more voters, observers request their promotion. If an observer would be a better voter than a
 //! current one, the controller promotes it first and then demotes the other, so the exchange costs no fault tolerance.

@@ -15,12 +15,10 @@ pub enum ActivateError {
         "cluster ID mismatch: the metadata log belongs to cluster {found}, but this node's data directory belongs to \
          cluster {requested}"
     )]
-    #[serde(rename = "OtherCluster")]
     ClusterIdMismatch {
         /// The cluster ID in the metadata log.
         found: String,
         /// The cluster ID of the node's data directory.
-        #[serde(rename = "asked")]
         requested: String,
     },
     /// The metadata was written by a newer version of Chronik.
@@ -32,19 +30,8 @@ pub enum ActivateError {
         /// The feature level of the metadata.
         found: u32,
         /// The highest supported feature level.
-        #[serde(rename = "known")]
         supported: u32,
     },
-}
-
-impl ActivateError {
-    /// Returns the Kafka error code for this error.
-    pub fn code(&self) -> ErrorCode {
-        match self {
-            ActivateError::ClusterIdMismatch { .. } => ErrorCode::InconsistentClusterId,
-            ActivateError::NewerFeatureLevel { .. } => ErrorCode::InvalidRequest,
-        }
-    }
 }
 
 /// An error registering a broker.
@@ -83,18 +70,6 @@ impl RegisterBrokerError {
     pub fn is_retriable(&self) -> bool {
         matches!(self, RegisterBrokerError::Duplicate(_))
     }
-
-    /// Returns the Kafka error code for this error.
-    pub fn code(&self) -> ErrorCode {
-        match self {
-            RegisterBrokerError::Id(_) | RegisterBrokerError::Port(_) | RegisterBrokerError::HasReplicas { .. } => {
-                ErrorCode::InvalidRequest
-            }
-            RegisterBrokerError::Duplicate(_) => ErrorCode::DuplicateBrokerRegistration,
-            RegisterBrokerError::Removed(_) => ErrorCode::BrokerIdNotRegistered,
-            RegisterBrokerError::Limit(e) => e.code(),
-        }
-    }
 }
 
 /// An error joining the metadata quorum. The request is safe to retry after any of these errors.
@@ -105,7 +80,6 @@ pub enum JoinQuorumError {
     #[error(
         "the contacted node is converting from a standalone broker to a cluster; the joining node retries automatically"
     )]
-    #[serde(rename = "Beginning")]
     QuorumInitializing,
     /// Another quorum member has this node ID and cannot be replaced: it may still be running, is the only voter, or is
     /// the active controller.
@@ -119,12 +93,10 @@ pub enum JoinQuorumError {
         "node ID mismatch: the data directory belongs to node {found}, but the joining node is configured as node \
          {requested}"
     )]
-    #[serde(rename = "OtherNode")]
     NodeIdMismatch {
         /// The node ID recorded for the data directory.
         found: BrokerId,
         /// The node ID in the request.
-        #[serde(rename = "asked")]
         requested: BrokerId,
     },
     /// The node is rejoining without its previous data, so the controller is first removing its old ISR and quorum
@@ -137,18 +109,6 @@ pub enum JoinQuorumError {
     /// The node has been decommissioned.
     #[error("node {0} was removed from the cluster")]
     Removed(BrokerId),
-}
-
-impl JoinQuorumError {
-    /// Returns the Kafka error code for this error.
-    pub fn code(&self) -> ErrorCode {
-        match self {
-            JoinQuorumError::Duplicate(_) => ErrorCode::DuplicateBrokerRegistration,
-            JoinQuorumError::NodeIdMismatch { .. } => ErrorCode::InvalidRequest,
-            JoinQuorumError::QuorumInitializing | JoinQuorumError::Replacing(_) => ErrorCode::RequestTimedOut,
-            JoinQuorumError::Removed(_) => ErrorCode::BrokerIdNotRegistered,
-        }
-    }
 }
 
 /// The reason why the controller rejected a broker heartbeat.
@@ -165,19 +125,8 @@ pub enum HeartbeatError {
         /// The epoch of the current registration.
         current: i64,
         /// The broker epoch that the broker sent in its heartbeat.
-        #[serde(rename = "asked")]
         requested: i64,
     },
-}
-
-impl HeartbeatError {
-    /// Returns the Kafka error code for this error.
-    pub fn code(&self) -> ErrorCode {
-        match self {
-            HeartbeatError::UnknownBroker(_) => ErrorCode::BrokerIdNotRegistered,
-            HeartbeatError::StaleBrokerEpoch { .. } => ErrorCode::StaleBrokerEpoch,
-        }
-    }
 }
 
 /// An error decommissioning (unregistering) a broker.
@@ -191,7 +140,6 @@ pub enum UnregisterBrokerError {
         "broker {broker} still hosts {replicas} replicas: first reassign them to other brokers or reduce the \
          replication factor of their topics"
     )]
-    #[serde(rename = "HoldsReplicas")]
     HasReplicas {
         /// The broker ID.
         broker: BrokerId,
@@ -203,7 +151,6 @@ pub enum UnregisterBrokerError {
     Controller(BrokerId),
     /// The broker is not fenced. A retry can succeed after the broker has stopped and its session has expired.
     #[error("broker {0} is still running: stop it first")]
-    #[serde(rename = "Lives")]
     NotFenced(BrokerId),
     /// Removing this voter would leave the metadata quorum without a majority of its remaining voters online.
     #[error(

@@ -37,7 +37,6 @@ pub enum AlterQuotasError {
     Fractional(String),
     /// The cluster would have more than this many entities with quotas.
     #[error("the cluster has reached its limit of {0} entities with client quotas")]
-    #[serde(rename = "Entities")]
     TooManyEntities(u64),
     /// The request would exceed a cap on the size of the cluster metadata, such as the bytes of metadata records that
     /// one request may write.
@@ -61,14 +60,12 @@ impl AlterQuotasError {
 pub enum AlterScramError {
     /// The user name is empty.
     #[error("Username must not be empty")]
-    #[serde(rename = "NoName")]
     EmptyUser,
     /// The mechanism is neither SCRAM-SHA-256 nor SCRAM-SHA-512.
     #[error("Unknown SCRAM mechanism")]
     UnknownMechanism,
     /// The request changes the same user and mechanism more than once.
     #[error("A user credential cannot be altered twice in the same request")]
-    #[serde(rename = "Twice")]
     DuplicateCredential,
     /// The credential to delete does not exist.
     #[error("Attempt to delete a user credential that does not exist")]
@@ -84,7 +81,6 @@ pub enum AlterScramError {
     Malformed,
     /// The cluster would have more than this many credentials, counting one per user and mechanism.
     #[error("the cluster has reached its limit of {0} SCRAM credentials")]
-    #[serde(rename = "Users")]
     TooManyCredentials(u64),
     /// The credential change would exceed a cap on the size of the cluster metadata, such as the bytes written per
     /// request.
@@ -179,11 +175,9 @@ pub enum AclError {
     UnknownEntry,
     /// The cluster would have more than this many ACLs.
     #[error("the cluster has reached its limit of {0} ACLs")]
-    #[serde(rename = "Acls")]
     TooManyAcls(usize),
     /// The filters of the request match more than this many ACLs.
     #[error("Cannot remove more than {0} acls in a single delete operation.")]
-    #[serde(rename = "Deleted")]
     TooManyMatches(usize),
     /// The DeleteAcls request would be too expensive: its filters must be compared with too many ACLs.
     #[error("Unable to perform excessively large batch operation.")]

@@ -9,9 +9,6 @@ use super::GroupError;
 /// The reason why a transaction operation was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum TransactionError {
-    /// The cluster's feature level does not include transactions.
-    #[error("transactions are not available until all nodes have been upgraded")]
-    Unsupported,
     /// The transactional ID is empty.
     #[error("the transactional ID must not be empty")]
     EmptyId,
@@ -39,6 +36,9 @@ pub enum TransactionError {
     /// This partition does not exist.
     #[error("partition {1} of topic ID {0} does not exist")]
     UnknownPartition(TopicId, PartitionId),
+    /// This topic is being restored, so a marker would take the offset of a restored record.
+    #[error("topic '{0}' is being restored from a backup (write.state=restoring)")]
+    Restoring(String),
     /// The operation can be repeated once the markers of the ID's earlier transactions are replicated.
     #[error("earlier transactions of this transactional ID are waiting for their markers")]
     AwaitsMarkers,
@@ -63,7 +63,6 @@ impl TransactionError {
     /// Returns the Kafka error code for the latest version of the coordinator's APIs.
     pub fn code(&self) -> ErrorCode {
         match self {
-            TransactionError::Unsupported => ErrorCode::CoordinatorNotAvailable,
             TransactionError::EmptyId => ErrorCode::InvalidRequest,
             TransactionError::NotCoordinator => ErrorCode::NotCoordinator,
             TransactionError::InvalidTimeout(_) => ErrorCode::InvalidTransactionTimeout,
@@ -78,6 +77,7 @@ impl TransactionError {
             TransactionError::TooManyIds(_) | TransactionError::TooLarge(_) | TransactionError::OwnerOverLimit(_) => {
                 ErrorCode::PolicyViolation
             }
+            TransactionError::Restoring(_) => ErrorCode::PolicyViolation,
             TransactionError::Group(error) => error.code(),
         }
     }

@@ -31,7 +31,7 @@ impl Image {
                 self.cluster_id = Some(r.cluster_id.as_str().into());
                 self.created_ms = r.created_ms;
             }
-            Record::FeatureLevel(r) => self.set_feature_level(r.level),
+            Record::FeatureLevel(r) => self.feature_level = r.level,
             Record::ControllerElected(r) => self.controller = Some(Arc::new(r.clone())),
             Record::FinalizedFeature(r) => drop(self.features.insert(r.name.as_str().into(), r.level)),
             Record::QuorumMember(r) if r.role == 0 => drop(self.quorum.remove(&r.member_id)),
@@ -55,9 +55,9 @@ impl Image {
             Record::OffsetCommit(r) => self.groups.commit(r, &self.topics),
             Record::RemoveOffsets(r) => self.groups.remove_offsets(r, &self.topics),
             Record::ConsumerGroup(r) => self.groups.put_consumer(r),
-            Record::ConsumerMember(r) => self.groups.put_consumer_member(r),
-            Record::RemoveConsumerMembers(r) => self.groups.remove_consumer_members(r),
-            Record::ConsumerTarget(r) => self.groups.put_consumer_target(r),
+            Record::ConsumerMember(r) => self.groups.change_consumer(&r.group_id, |c| c.put_member(r)),
+            Record::RemoveConsumerMembers(r) => self.groups.change_consumer(&r.group_id, |c| c.remove_members(r)),
+            Record::ConsumerTarget(r) => self.groups.change_consumer(&r.group_id, |c| c.put_target(r)),
             Record::SystemPartition(r) => self.restore_system_partition(r),
             Record::TransactionalId(r) => self.transactions.put(r),
             Record::RemoveTransactionalId(r) => self.transactions.remove(&r.transactional_id),
@@ -77,7 +77,7 @@ impl Image {
             Record::Acl(r) => self.change_acl(r, |acls, acl| acls.insert(acl)),
             Record::RemoveAcl(r) => self.change_acl(r, |acls, acl| acls.remove(&acl)),
             Record::ProducerIds(r) => self.next_producer_id = self.next_producer_id.max(r.next_producer_id),
-            Record::Timestamp(_) | Record::Rebalance(_) => {}
+            Record::Timestamp(_) | Record::Rebalance(_) | Record::TestMarker(_) => {}
         }
     }
 

@@ -11,8 +11,7 @@ use super::offsets::{CommittedOffset, Offsets};
 use super::system_topics::{SystemLog, topic_name};
 use super::topics::Topics;
 use crate::record::{
-    ConsumerGroupRecord, ConsumerMember, ConsumerTarget, GroupRecord, OffsetCommit, PartitionOffset, Record,
-    RemoveConsumerMembers, RemoveOffsets, TopicOffsets,
+    ConsumerGroupRecord, GroupRecord, OffsetCommit, PartitionOffset, Record, RemoveOffsets, TopicOffsets,
 };
 
 /// The maximum number of committed offsets in one snapshot record.
@@ -144,19 +143,7 @@ impl Groups {
         });
     }
 
-    pub fn put_consumer_member(&mut self, r: &ConsumerMember) {
-        self.change_consumer(&r.group_id, |consumer| consumer.put_member(r));
-    }
-
-    pub fn remove_consumer_members(&mut self, r: &RemoveConsumerMembers) {
-        self.change_consumer(&r.group_id, |consumer| consumer.remove_members(r));
-    }
-
-    pub fn put_consumer_target(&mut self, r: &ConsumerTarget) {
-        self.change_consumer(&r.group_id, |consumer| consumer.put_target(r));
-    }
-
-    fn change_consumer(&mut self, group_id: &str, change: impl FnOnce(&mut ConsumerGroup)) {
+    pub fn change_consumer(&mut self, group_id: &str, change: impl FnOnce(&mut ConsumerGroup)) {
         if self.get(group_id).is_some_and(|group| group.consumer.is_some()) {
             self.change(group_id, |group, _| change(Arc::make_mut(group.consumer.get_or_insert_default())));
         }
@@ -274,10 +261,6 @@ impl Groups {
             self.by_id.remove(group_id);
             self.system_log.remove_id(&key);
         }
-    }
-
-    pub fn enable_system_log(&mut self) {
-        self.system_log = SystemLog::enabled(&mut self.by_id.keys());
     }
 
     /// Gives the next of `offsets` to each generation and committed offset in a partition of `__consumer_offsets`.

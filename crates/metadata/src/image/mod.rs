@@ -53,7 +53,7 @@ pub use transactions::{
 };
 
 use crate::budget::{BudgetUsage, owner_limit};
-use crate::features::{TRANSACTION_VERSION, feature};
+use crate::features::feature;
 use crate::hash::Fnv128;
 use crate::record::{ControllerElected, DelegationTokenRecord, Endpoint, QuorumMember};
 use groups::Groups;
@@ -97,6 +97,16 @@ pub const DRAIN_CONFIG: &str = "broker.drain";
 /// The config key for the minimum ISR size, set per topic or cluster-wide. Partition leaders and the controller must
 /// use the same value (KIP-966).
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+
+/// The topic config that selects the source from which a topic accepts records (`docs/decisions/tools.md`).
+pub const WRITE_STATE: &str = "write.state";
+/// The [`WRITE_STATE`] of a topic that `chronik restore` has created and not yet completed.
+pub const RESTORING: &str = "restoring";
+
+/// Returns whether a topic with these config overrides is being restored.
+pub fn is_restoring(configs: &Configs) -> bool {
+    configs.get(WRITE_STATE).is_some_and(|state| state.trim() == RESTORING)
+}
 
 /// The dynamic configs of one resource, as a map from key to value.
 pub type Configs = BTreeMap<String, String>;
@@ -229,7 +239,7 @@ impl Image {
     }
 
     /// Returns a copy that has no groups, committed offsets or transactional IDs. Clients overwrite those constantly,
-    /// so a complete image that is kept during a long wait can double their memory (decision 0076).
+    /// so a complete image that is kept during a long wait can double their memory (`docs/decisions/groups.md`).
     pub fn cluster_only(&self) -> Image {
         Image { groups: Groups::default(), transactions: Transactions::default(), ..self.clone() }
     }
@@ -262,9 +272,6 @@ impl Image {
 
     /// Returns the finalized level of a feature, or 0 if the feature is disabled or unknown.
     pub fn finalized_level(&self, name: &str) -> i32 {
-        if name == TRANSACTION_VERSION && !self.supports_transactions() {
-            return 0;
-        }
         self.features
             .get(name)
             .copied()
@@ -294,6 +301,11 @@ impl Image {
     /// Returns the registered node with this ID, unless it is a dedicated controller.
     pub fn broker(&self, id: BrokerId) -> Option<&Broker> {
         self.node(id).filter(|node| !node.is_controller_only)
+    }
+
+    /// Returns whether `id` is registered as a broker with this epoch.
+    pub(crate) fn has_broker_epoch(&self, id: BrokerId, epoch: i64) -> bool {
+        self.broker(id).is_some_and(|broker| broker.epoch == epoch)
     }
 
     /// Returns whether a broker is registered and [drained](Broker::is_drained), which means that it has
@@ -373,9 +385,7 @@ impl Image {
     /// Returns the topics whose configs differ from those in `before`, including new topics that have configs. The cost
     /// depends on the size of the difference, not on the number of topics.
     pub fn reconfigured_topics(&self, before: &Image) -> BTreeSet<TopicId> {
-        let empty = OrdMap::new();
-        let topic_configs =
-            |image: &Image| image.configs.get(&RESOURCE_TOPIC).cloned().unwrap_or_else(|| empty.clone());
+        let topic_configs = |image: &Image| image.configs.get(&RESOURCE_TOPIC).cloned().unwrap_or_default();
         let old = topic_configs(before);
         let new = topic_configs(self);
         let names = old.diff(&new).map(|item| match item {

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
+use crate::availability::ReplicaCounts;
+
 /// The broker lists of a partition. Partitions with identical lists share one instance.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ReplicaLists {
@@ -100,7 +102,12 @@ impl Partition {
     /// Returns the number of replicas, excluding those that a reassignment is adding. A reassignment in progress
     /// therefore does not raise the effective `min.insync.replicas`.
     pub fn replication_factor(&self) -> usize {
-        self.replicas().len().saturating_sub(self.adding().len())
+        self.replica_counts().replication_factor()
+    }
+
+    /// Returns the sizes of the replica lists.
+    pub fn replica_counts(&self) -> ReplicaCounts {
+        ReplicaCounts { replicas: self.replicas().len(), adding: self.adding().len(), in_sync: self.isr().len() }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The removal bounds of compacted partitions (decision 0046). They are stored apart from
+//! The removal bounds of compacted partitions (`docs/decisions/compaction.md`). They are stored apart from
 //! [`Partition`](super::Partition), so that other partitions need no memory for them.
 
 use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId, PartitionKey};

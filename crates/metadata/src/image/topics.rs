@@ -79,7 +79,6 @@ pub(super) struct Topics {
     by_id: SortedList<u32>,
     /// The position of each topic whose name contains a period, sorted by [`compare_unified`] and then by name.
     with_periods: SortedList<u32>,
-    len: usize,
 }
 
 fn topic_at<'a>(slab: &'a Vector<Option<Topic>>, slot: &u32) -> &'a Topic {
@@ -107,7 +106,7 @@ fn compare_with_periods(slab: &Vector<Option<Topic>>, slot: &u32, name: &str) ->
 
 impl Topics {
     pub fn len(&self) -> usize {
-        self.len
+        self.slab.len() - self.free.len()
     }
 
     pub fn by_name(&self, name: &str) -> Option<&Topic> {
@@ -192,7 +191,6 @@ impl Topics {
         } else {
             self.slab.push_back(topic);
         }
-        self.len += 1;
         Ok(())
     }
 
@@ -202,7 +200,6 @@ impl Topics {
         self.by_name.remove(|slot| compare_name(&self.slab, slot, &name));
         self.with_periods.remove(|slot| compare_with_periods(&self.slab, slot, &name));
         self.free.push_back(slot);
-        self.len -= 1;
         self.slab.set(slot as usize, None)
     }
 

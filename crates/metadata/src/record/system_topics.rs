@@ -1,4 +1,4 @@
-//! The snapshot record that keeps the offsets of the system topics across restarts (decision 0054).
+//! The snapshot record that keeps the offsets of the system topics across restarts (`docs/decisions/groups.md`).
 
 use prost::Message;
 use serde::Serialize;

@@ -1,4 +1,5 @@
-//! Metadata records that only the [`timeline`](crate::timeline) reads. They do not change the image (decision 0063).
+//! Metadata records that only the [`timeline`](crate::timeline) reads. They do not change the image
+//! (`docs/decisions/metadata.md`).
 
 use prost::Message;
 use serde::Serialize;

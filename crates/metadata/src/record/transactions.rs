@@ -1,4 +1,4 @@
-//! Metadata records for transactions (decision 0052). Times are milliseconds since the Unix epoch.
+//! Metadata records for transactions (`docs/decisions/transactions.md`). Times are milliseconds since the Unix epoch.
 
 use chronik_protocol::types::{PartitionId, PartitionKey};
 use prost::Message;

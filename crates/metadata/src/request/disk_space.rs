@@ -3,7 +3,8 @@
 use chronik_protocol::types::{BrokerId, Offset, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 
-/// A broker's disk usage. A broker reports it only while its heartbeat responses ask for it (decision 0068).
+/// A broker's disk usage. A broker reports it only while its heartbeat responses ask for it
+/// (`docs/decisions/operations.md`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportDiskSpace {
     /// The ID of the reporting broker.

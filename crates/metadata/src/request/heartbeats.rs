@@ -3,7 +3,6 @@
 use chronik_protocol::types::{BrokerId, Offset};
 use serde::{Deserialize, Serialize};
 
-use crate::feature_level::base_level;
 use crate::image::Fingerprint;
 
 /// A broker's periodic heartbeat, which reports its metadata offset and desired state to the controller (KIP-631).
@@ -21,16 +20,12 @@ pub struct BrokerHeartbeat {
     pub want_shut_down: bool,
     /// The offset and hash of one of the broker's recent metadata images, used to detect that its metadata differs from
     /// that of other nodes.
-    #[serde(default)]
     pub fingerprint: Option<Fingerprint>,
     /// The state of the broker's disk.
-    #[serde(default)]
     pub disk: DiskState,
     /// The latency of the broker's recent fsyncs.
-    #[serde(default)]
     pub sync_latency: SyncLatency,
     /// The highest feature level that the broker supports.
-    #[serde(default = "base_level")]
     pub supported_level: u32,
     /// The current and former leaders of the broker's replicas that it cannot connect to.
     pub unreachable_brokers: Vec<UnreachableBroker>,
@@ -89,12 +84,9 @@ pub struct HeartbeatResponse {
     pub should_shut_down: bool,
     /// The metadata hash that a majority of nodes reported for the same offset, if it differs from the broker's own
     /// hash. The broker's metadata has then diverged.
-    #[serde(default)]
-    #[serde(rename = "differs_from")]
     pub majority_fingerprint: Option<Fingerprint>,
     /// Whether the controller is fencing the broker because its disk is full, slow or failed. The response carries this
     /// because the broker may be unable to write the fencing record to its own metadata log.
-    #[serde(default)]
     pub is_fenced_for_disk: bool,
     /// Whether other brokers have been unable to connect to the broker for the session timeout.
     pub is_unreachable: bool,

@@ -4,7 +4,7 @@ use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicI
 use serde::{Deserialize, Serialize};
 
 /// A broker's description of its replicas of leaderless partitions, and of incomplete replicas that must leave the ISR
-/// and ELR (decision 0043). It is safe to repeat.
+/// and ELR (`docs/decisions/failover.md`). It is safe to repeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportLogs {
     /// The ID of the reporting broker.

@@ -37,7 +37,6 @@ pub struct AlterScramCredentials {
     pub salt_secret: Vec<u8>,
     /// Whether to ignore the request if the cluster has ever had a credential. Every node of a new cluster submits the
     /// initial users, and only the first such request may take effect.
-    #[serde(rename = "only_first")]
     pub bootstrap_only: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The operations of the transaction coordinator (decision 0052).
+//! The operations of the transaction coordinator (`docs/decisions/transactions.md`).
 
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,8 @@ pub struct Transactions {
     pub operations: Vec<(TransactionOperation, Option<Receipt>)>,
 }
 
-/// The evidence by which the controller recognizes a stale request to a transaction coordinator (decision 0066).
+/// The evidence by which the controller recognizes a stale request to a transaction coordinator
+/// (`docs/decisions/failover.md`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
     /// The request's arrival at the coordinator.

@@ -40,7 +40,7 @@ fn commit(
         })),
     };
     match controller.handle(1, Request::CoordinatorWrite(write)).response {
-        Response::CommitOffsets(result) => result,
+        Response::GroupWrite(result) => result,
         other => panic!("{other:?}"),
     }
 }

@@ -188,8 +188,12 @@ fn recreated_topic_inherits_nothing_from_the_deleted_one() {
     let old = create_topic(&mut controller, new_topic("t", 3, 1));
     let topic = ConfigResource::Topic("t".to_owned());
     controller.handle(1, set_configs(topic.clone(), &[("retention.ms", Some("1"))]));
-    let start =
-        ChangeLogStart { topic_id: old.topic_id, partition: PartitionId(0), offset: Offset(50), leader_epoch: None };
+    let start = ChangeLogStart {
+        topic_id: old.topic_id,
+        partition: PartitionId(0),
+        offset: Offset(50),
+        leader_epoch: LeaderEpoch(0),
+    };
     controller.handle(1, Request::ChangeLogStart(start));
     assert_eq!(controller.pending_image().topic_configs("t").len(), 1);
 
@@ -360,9 +364,12 @@ fn broker_epoch_increases_with_each_incarnation() {
         else {
             panic!()
         };
-        result.map_err(|e| e.code().code())
+        result
     };
-    assert_eq!(ids(second), Err(77), "a broker with a stale epoch gets no producer IDs");
+    assert!(
+        matches!(ids(second), Err(AllocateProducerIdsError::StaleBrokerEpoch { .. })),
+        "a broker with a stale epoch gets no producer IDs"
+    );
     let newest = second + 1;
     assert_eq!(ids(newest), Ok(ProducerIdBlock { first: 0, count: 1000 }));
     assert_eq!(ids(newest), Ok(ProducerIdBlock { first: 1000, count: 1000 }), "producer IDs are allocated only once");
@@ -401,8 +408,10 @@ fn log_start_offset_never_decreases() {
     let mut controller = with_brokers(1, 1, false);
     let topic_id = create_topic(&mut controller, new_topic("t", 1, 1)).topic_id;
     let mut change = |partition, offset| {
-        let decision = controller
-            .handle(1, Request::ChangeLogStart(ChangeLogStart { topic_id, partition, offset, leader_epoch: None }));
+        let decision = controller.handle(
+            1,
+            Request::ChangeLogStart(ChangeLogStart { topic_id, partition, offset, leader_epoch: LeaderEpoch(0) }),
+        );
         let Response::ChangeLogStart(result) = decision.response else { panic!() };
         (result.map_err(|e| e.code().code()), decision.records.len())
     };
@@ -426,12 +435,9 @@ fn log_start_offset_change_requires_current_leader_epoch() {
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!(change(Offset(10), Some(LeaderEpoch(0))), Ok(Offset(10)));
-    assert_eq!(
-        [change(Offset(20), Some(LeaderEpoch::UNKNOWN)), change(Offset(5), Some(LeaderEpoch(1)))],
-        [Err(6), Err(6)]
-    );
-    assert_eq!(change(Offset(11), None), Ok(Offset(11)), "older versions send no leader epoch");
+    assert_eq!(change(Offset(10), LeaderEpoch(0)), Ok(Offset(10)));
+    assert_eq!([change(Offset(20), LeaderEpoch::UNKNOWN), change(Offset(5), LeaderEpoch(1))], [Err(6), Err(6)]);
+    assert_eq!(change(Offset(11), LeaderEpoch(0)), Ok(Offset(11)), "rejected requests change nothing");
 }
 
 /// The log start offset and the next producer ID must not decrease even if a metadata record has a lower value, such as
@@ -635,10 +641,11 @@ fn only_the_leader_can_bump_leader_epochs() {
     let topic = controller.pending_image().topic("t").expect("the topic exists").id;
     let leader = controller.pending_image().partition(topic, PartitionId(0)).expect("the topic exists").leader;
     let partitions = vec![(topic, PartitionId(0)), (topic, PartitionId(9)), (Uuid::from_u128(7), PartitionId(0))];
+    let image = controller.pending_image().clone();
     let raise = |broker_id| {
         Request::RaiseLeaderEpochs(RaiseLeaderEpochs {
             broker_id,
-            broker_epoch: None,
+            broker_epoch: image.broker(broker_id).map_or(-1, |broker| broker.epoch),
             partitions: partitions.clone(),
             above_epoch: LeaderEpoch::UNKNOWN,
             lossy_partitions: Vec::new(),

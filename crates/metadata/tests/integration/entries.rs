@@ -31,31 +31,12 @@ fn the_layout_is_pinned() {
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, expected.replace('_', ""));
         assert_eq!(entry::decode(&bytes), Ok(records));
-        assert!(!entry::is_bare_record(&bytes));
     }
 }
 
-/// Data directories in the old format 1 store a single metadata record at each offset. Such a record must decode as an
-/// entry with one record.
 #[test]
-fn bare_record_decodes_as_an_entry() {
-    for record in [level(), elected()] {
-        let bytes = record.encode();
-        assert!(entry::is_bare_record(&bytes));
-        assert_eq!(entry::decode(&bytes), Ok(vec![record]));
-    }
-    let source = RecordError::Unknown { record_type: 0x77, version: 1 };
-    assert_eq!(entry::decode(&[0, 0x77, 1]), Err(EntryError::Record { index: 0, position: 0, source }));
-}
-
-/// An older Chronik version expects one metadata record per log offset. It must fail to decode an entry (a list of
-/// records) instead of misreading it.
-#[test]
-fn entry_does_not_decode_as_a_bare_record() {
-    for records in [vec![], vec![level()], vec![level(), elected()]] {
-        assert!(Record::decode(&encode(&records)).is_err());
-    }
-    assert!(Record::TYPES.iter().all(|(_, number)| *number < 0x100), "the first byte of a bare record must be 0");
+fn bare_record_is_not_an_entry() {
+    assert_eq!(entry::decode(&level().encode()), Err(EntryError::Format { found: 0 }));
 }
 
 #[test]

@@ -65,7 +65,7 @@ fn deleting_a_topic_deletes_its_committed_offsets() {
     let late = controller.handle(3, commit("only-t", old, &[(0, 6)]));
     assert_eq!(
         (late.records, late.response),
-        (vec![], Response::CommitOffsets(Ok(()))),
+        (vec![], Response::GroupWrite(Ok(()))),
         "a commit for a deleted topic succeeds and stores nothing"
     );
 }

@@ -1,7 +1,7 @@
 //! Tests quorum membership: admitting nodes, promoting them to voters, and replacing members whose disks were wiped.
 
 use chronik_metadata::controller::{Controller, ControllerConfig, RECOVERY_EPOCH_BUMP};
-use chronik_metadata::error::RegisterBrokerError;
+use chronik_metadata::error::{JoinQuorumError, RegisterBrokerError};
 use chronik_metadata::feature_level::LATEST_LEVEL;
 use chronik_metadata::record::{Endpoint, QuorumMember};
 use chronik_metadata::request::{
@@ -14,8 +14,7 @@ use uuid::Uuid;
 use crate::common;
 use crate::common::*;
 
-const DUPLICATE_BROKER_REGISTRATION: i16 = 101;
-const REQUEST_TIMED_OUT: i16 = 7;
+const REPLACING_NODE_2: JoinQuorumError = JoinQuorumError::Replacing(BrokerId(2));
 
 /// Returns a controller on node 1, which is the only member of the quorum.
 fn single_voter() -> Controller {
@@ -34,7 +33,12 @@ fn single_voter() -> Controller {
 }
 
 /// Sends a request for `node_id` to join the quorum. If `has_log` is false, the node reports an empty data directory.
-fn join(controller: &mut Controller, node_id: i32, directory: u128, has_log: bool) -> Result<JoinedQuorum, i16> {
+fn join(
+    controller: &mut Controller,
+    node_id: i32,
+    directory: u128,
+    has_log: bool,
+) -> Result<JoinedQuorum, JoinQuorumError> {
     let (directory_id, host) = (Uuid::from_u128(directory), format!("h{node_id}"));
     let request = JoinQuorum {
         node_id: BrokerId(node_id),
@@ -47,7 +51,7 @@ fn join(controller: &mut Controller, node_id: i32, directory: u128, has_log: boo
         is_broker_only: false,
     };
     match controller.handle(1, Request::JoinQuorum(request)).response {
-        Response::JoinQuorum(joined) => joined.map_err(|e| e.code().code()),
+        Response::JoinQuorum(joined) => joined,
         other => panic!("{other:?}"),
     }
 }
@@ -93,13 +97,13 @@ fn observers_are_promoted_only_in_pairs() {
 fn node_with_empty_disk_gets_a_new_member_id() {
     let mut controller = single_voter();
     let before = join(&mut controller, 2, 2, false).expect("a new node can join the quorum").member_id;
-    assert_eq!(join(&mut controller, 2, 99, false), Err(REQUEST_TIMED_OUT), "the old member is removed first");
+    assert_eq!(join(&mut controller, 2, 99, false), Err(REPLACING_NODE_2), "the old member is removed first");
     assert_eq!(roles(&controller), [(1, 2)]);
     let again = join(&mut controller, 2, 99, false).expect("a new node can join the quorum").member_id;
     assert!(again > before);
     // The node rejoins with an unchanged directory ID but without its metadata log. It has lost its stored Raft vote,
     // so it gets a new member ID.
-    assert_eq!(join(&mut controller, 2, 99, false), Err(REQUEST_TIMED_OUT));
+    assert_eq!(join(&mut controller, 2, 99, false), Err(REPLACING_NODE_2));
     assert!(join(&mut controller, 2, 99, false).expect("a new node can join the quorum").member_id > again);
 }
 
@@ -128,19 +132,19 @@ fn node_with_empty_disk_is_recognized_by_its_address() {
                 controller.handle(1, Request::RegisterBroker(broker));
                 Ok(joined.node_id)
             }
-            Response::JoinQuorum(Err(error)) => Err(error.code().code()),
+            Response::JoinQuorum(Err(error)) => Err(error),
             other => panic!("{other:?}"),
         }
     };
     assert_eq!((join_from("a", 2), join_from("b", 3)), (Ok(BrokerId(2)), Ok(BrokerId(3))));
-    assert_eq!(join_from("a", 99), Err(REQUEST_TIMED_OUT), "the old member is removed first");
+    assert_eq!(join_from("a", 99), Err(REPLACING_NODE_2), "the old member is removed first");
     assert_eq!((join_from("a", 99), join_from("c", 4)), (Ok(BrokerId(2)), Ok(BrokerId(4))));
 }
 
 #[test]
 fn live_member_or_only_voter_cannot_be_replaced() {
     let mut controller = single_voter();
-    assert_eq!(join(&mut controller, 1, 99, false), Err(DUPLICATE_BROKER_REGISTRATION));
+    assert_eq!(join(&mut controller, 1, 99, false), Err(JoinQuorumError::Duplicate(BrokerId(1))));
     join(&mut controller, 2, 2, false).expect("a new node can join the quorum");
     let broker = RegisterBroker { directory_id: Uuid::from_u128(2), ..register(2, 2, None) };
     controller.handle(1, Request::RegisterBroker(broker));
@@ -150,7 +154,7 @@ fn live_member_or_only_voter_cannot_be_replaced() {
     let unfenced = chronik_metadata::record::RegisterBroker { fenced: false, ..broker };
     image.apply(image.offset() + 1, LeaderEpoch(1), &[Record::RegisterBroker(unfenced)]);
     let mut controller = Controller::new(1, LeaderEpoch(1), image, ControllerConfig::default());
-    assert_eq!(join(&mut controller, 2, 99, false), Err(DUPLICATE_BROKER_REGISTRATION));
+    assert_eq!(join(&mut controller, 2, 99, false), Err(JoinQuorumError::Duplicate(BrokerId(2))));
     assert_eq!(roles(&controller), [(1, 2), (2, 1)]);
 }
 
@@ -243,7 +247,7 @@ fn empty_node_is_removed_from_isr_after_quorum_recovery() {
         topic.partitions()[0].is_in_isr_or_elr(BrokerId(2))
     };
     assert!(is_in_isr_or_elr(&controller));
-    assert_eq!(join(&mut controller, 2, 99, false), Err(REQUEST_TIMED_OUT), "the node is removed from the ISR first");
+    assert_eq!(join(&mut controller, 2, 99, false), Err(REPLACING_NODE_2), "the node is removed from the ISR first");
     assert!(!is_in_isr_or_elr(&controller));
     join(&mut controller, 2, 99, false).expect("a new node can join the quorum");
 }
@@ -257,7 +261,7 @@ fn replaced_member_is_not_unfenced_by_its_last_heartbeat() {
     }
     controller.set_raft_contacts(&[exited(2)]);
     while !controller.tick(1).records.is_empty() {}
-    assert_eq!(join(&mut controller, 2, 99, false), Err(REQUEST_TIMED_OUT), "the old member is removed first");
+    assert_eq!(join(&mut controller, 2, 99, false), Err(REPLACING_NODE_2), "the old member is removed first");
     controller.set_raft_contacts(&[]);
     while !controller.tick(2).records.is_empty() {}
     assert!(controller.pending_image().broker(BrokerId(2)).expect("the broker is registered").fenced);
@@ -367,6 +371,6 @@ fn replaced_disk_aborts_the_transactions_on_its_unreplicated_partitions() {
     controller.set_raft_contacts(&[exited(2)]);
     run_ticks(&mut controller, 0);
     assert!(has_open_transaction(&controller));
-    assert_eq!(join(&mut controller, 2, 22, false).err(), Some(REQUEST_TIMED_OUT));
+    assert_eq!(join(&mut controller, 2, 22, false).err(), Some(REPLACING_NODE_2));
     assert!(!has_open_transaction(&controller));
 }

@@ -343,6 +343,7 @@ fn pinned() -> Vec<(Record, &'static str)> {
             Record::Rebalance(Rebalance { group_id: "g".into(), epoch: 2, is_classic: true, reason: "r".into() }),
             "0051010a016710021801220172",
         ),
+        (Record::TestMarker(TestMarker { time_ms: 300 }), "005a0108ac02"),
     ]
 }
 

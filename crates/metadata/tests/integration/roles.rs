@@ -1,4 +1,4 @@
-//! Tests the controller's rules for dedicated controllers (decision 0056).
+//! Tests the controller's rules for dedicated controllers (`docs/decisions/quorum.md`).
 
 use chronik_metadata::Image;
 use chronik_metadata::controller::Controller;

@@ -2,6 +2,7 @@
 
 use chronik_metadata::controller::FencingCause;
 use chronik_metadata::controller::{Controller, ControllerConfig};
+use chronik_metadata::error::{HeartbeatError, RegisterBrokerError};
 use chronik_metadata::image::Partition;
 use chronik_metadata::request::*;
 use chronik_metadata::{Image, Record};
@@ -85,13 +86,13 @@ fn broker_is_unfenced_when_caught_up_and_ready() {
     send_heartbeat(&mut controller, 0, heartbeat(2)).expect("the broker is registered");
     assert!(!is_fenced(&controller, 2));
     let stale = |image: &Image| BrokerHeartbeat { broker_epoch: 0, ..heartbeat(2)(image) };
-    assert_eq!(send_heartbeat(&mut controller, 0, stale).map_err(|e| e.code().code()), Err(77));
-    assert_eq!(send_heartbeat(&mut controller, 0, heartbeat(9)).map_err(|e| e.code().code()), Err(102));
+    assert!(matches!(send_heartbeat(&mut controller, 0, stale), Err(HeartbeatError::StaleBrokerEpoch { .. })));
+    assert_eq!(send_heartbeat(&mut controller, 0, heartbeat(9)), Err(HeartbeatError::UnknownBroker(BrokerId(9))));
 }
 
-fn register_as(controller: &mut Controller, broker_id: i32, incarnation: u128) -> Result<(), i16> {
+fn register_as(controller: &mut Controller, broker_id: i32, incarnation: u128) -> Result<(), RegisterBrokerError> {
     match controller.handle(1, Request::RegisterBroker(register(broker_id, incarnation, None))).response {
-        Response::RegisterBroker(result) => result.map(|_| ()).map_err(|e| e.code().code()),
+        Response::RegisterBroker(result) => result.map(|_| ()),
         other => panic!("{other:?}"),
     }
 }
@@ -101,7 +102,7 @@ fn register_as(controller: &mut Controller, broker_id: i32, incarnation: u128) -
 #[test]
 fn second_process_is_rejected_until_the_first_is_fenced() {
     let mut controller = cluster();
-    assert_eq!(register_as(&mut controller, 2, 99), Err(101));
+    assert_eq!(register_as(&mut controller, 2, 99), Err(RegisterBrokerError::Duplicate(BrokerId(2))));
     advance_time(&mut controller, 0, SESSION_MS, &[3]);
     assert_eq!(register_as(&mut controller, 2, 99), Ok(()));
     assert!(is_fenced(&controller, 2), "the new process stays fenced until it has caught up");
@@ -110,7 +111,7 @@ fn second_process_is_rejected_until_the_first_is_fenced() {
 #[test]
 fn controllers_local_broker_cannot_be_replaced() {
     let mut controller = cluster();
-    assert_eq!(register_as(&mut controller, 1, 99), Err(101));
+    assert_eq!(register_as(&mut controller, 1, 99), Err(RegisterBrokerError::Duplicate(BrokerId(1))));
     assert_eq!(register_as(&mut controller, 1, 1), Ok(()), "the same process can register again");
 }
 

@@ -78,6 +78,7 @@ fn corruption_is_reported_with_a_specific_error() {
     assert_eq!(snapshot::decode(&with(0, b'X')).err(), Some(SnapshotError::Magic));
     assert_eq!(snapshot::decode(&with(9, 2)).err(), Some(SnapshotError::Format { found: 2 }));
     assert!(matches!(snapshot::decode(&with(good.len() / 2, 0xee)), Err(SnapshotError::Crc { .. })));
+    assert_eq!(snapshot::decode(&fix_crc(with(13, 5))).err(), Some(SnapshotError::FeatureLevel { found: 5 }));
     assert_eq!(snapshot::decode(&fix_crc(with(13, 9))).err(), Some(SnapshotError::FeatureLevel { found: 9 }));
     assert!(
         matches!(snapshot::decode(&fix_crc(with(33, 0xff))), Err(SnapshotError::Truncated { .. })),

@@ -24,15 +24,11 @@ fn apply(image: &mut Image, records: &[Record]) {
     image.apply(image.offset() + 1, LeaderEpoch(1), records);
 }
 
-fn level(level: u32) -> Record {
-    Record::FeatureLevel(FeatureLevel { level })
-}
-
 /// Returns an image with the topic `t`.
-fn image_at(feature_level: u32) -> Image {
+fn image_with_topic() -> Image {
     let mut image = Image::default();
     let topic = Record::Topic(TopicRecord { topic_id: TOPIC, name: "t".into(), created_ms: 0 });
-    apply(&mut image, &[level(feature_level), topic]);
+    apply(&mut image, &[topic]);
     image
 }
 
@@ -107,7 +103,7 @@ fn assert_records(image: &Image, topic: SystemTopic, expected: &[&str]) {
 
 #[test]
 fn offset_and_group_records_are_pinned() {
-    let mut image = image_at(3);
+    let mut image = image_with_topic();
     apply(&mut image, &[commit(&[0], None), commit(&[1], Some(10)), generation()]);
     let member = "000161_ffff_000163_000168_00000002_00000001_0000000103_0000000104";
     let expected = [
@@ -120,7 +116,7 @@ fn offset_and_group_records_are_pinned() {
 
 #[test]
 fn transaction_records_are_pinned() {
-    let (mut image, id) = (image_at(3), || "g".to_owned());
+    let (mut image, id) = (image_with_topic(), || "g".to_owned());
     let topics = vec![TopicPartitions { topic_id: TOPIC, partitions: vec![4] }];
     let producer = ProducerRecord { id: 7, epoch: 1 };
     let init = TransactionalIdRecord { transactional_id: id(), producer, timeout_ms: 2, ..Default::default() };
@@ -157,7 +153,7 @@ fn every_kind_of_deletion_appends_tombstones() {
         ),
     ];
     for (deletion, expected) in deletions {
-        let mut image = image_at(3);
+        let mut image = image_with_topic();
         apply(&mut image, &[commit(&[0], None), generation(), deletion.clone()]);
         let mut tombstones = dump(&image, OFFSETS);
         tombstones.retain(|record| record.ends_with("null"));
@@ -168,7 +164,7 @@ fn every_kind_of_deletion_appends_tombstones() {
 
 #[test]
 fn only_the_newest_tombstones_are_retained() {
-    let mut image = image_at(3);
+    let mut image = image_with_topic();
     let before = image.memory_bytes();
     for _ in 0..2_000 {
         apply(&mut image, &[commit(&[0], None), Record::RemoveGroup(RemoveGroup { group_id: "g".into() })]);
@@ -181,7 +177,7 @@ fn only_the_newest_tombstones_are_retained() {
 
 #[test]
 fn large_partition_is_read_completely_and_in_order() {
-    let mut image = image_at(3);
+    let mut image = image_with_topic();
     apply(&mut image, &[commit(&(0..25_000).rev().collect::<Vec<_>>(), None)]);
     let partition = partition(&image, OFFSETS, G);
     assert!(read(&partition, Offset(0), usize::MAX).iter().map(|record| record.offset.0).eq(0..25_000));
@@ -190,25 +186,11 @@ fn large_partition_is_read_completely_and_in_order() {
 
 #[test]
 fn offsets_are_found_by_timestamp() {
-    let mut image = image_at(3);
+    let mut image = image_with_topic();
     apply(&mut image, &[commit(&[0, 1], None), commit(&[0], None)]);
     let partition = partition(&image, OFFSETS, G);
     assert_eq!([partition.offset_for_timestamp(9), partition.max_timestamp()], [Some((Offset(1), 9)); 2]);
     assert_eq!(partition.offset_for_timestamp(10), None);
-}
-
-/// Before the upgrade, one node has replayed the commits and the other has loaded them from a snapshot.
-#[test]
-fn upgrade_assigns_the_same_offsets_on_every_node() {
-    let mut replayed = image_at(2);
-    apply(&mut replayed, &[commit(&[2, 1], None), generation(), commit(&[0, 1], None)]);
-    assert_eq!(replayed.system_topics().count(), 0);
-    let mut loaded = snapshot::decode(&snapshot::encode(&replayed)).expect("the snapshot decodes");
-    for image in [&mut replayed, &mut loaded] {
-        apply(image, &[level(3)]);
-    }
-    assert_eq!(dump(&replayed, OFFSETS), dump(&loaded, OFFSETS));
-    assert_eq!((dump(&loaded, OFFSETS).len(), partition(&loaded, OFFSETS, G).end_offset()), (4, Offset(4)));
 }
 
 /// A consumer that keeps its positions and a map of the latest values.

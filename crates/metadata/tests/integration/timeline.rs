@@ -1,7 +1,6 @@
 //! Tests the events that entries cause, the limits of the timeline, and the reasons that the controller records.
 
 use chronik_metadata::controller::{Controller, ControllerConfig};
-use chronik_metadata::feature_level::Feature;
 use chronik_metadata::record::{self, *};
 use chronik_metadata::request::{Activate, StoreGroup};
 use chronik_metadata::timeline::{self, Event, EventKind, Subject, Timeline};
@@ -280,22 +279,17 @@ fn proposals_cause_the_same_events_as_their_entries() {
 }
 
 #[test]
-fn reasons_need_the_feature_and_only_that_of_the_election_is_in_the_image() {
-    let level = Feature::ChangeReasons.level();
-    for (initial_level, reasons) in [(level - 1, ["", ""]), (level, ["The node created the cluster.", "Why."])] {
-        let config = ControllerConfig { initial_level, ..ControllerConfig::default() };
-        let mut controller = Controller::new(1, LeaderEpoch(1), Image::default(), config);
-        for reason in reasons {
-            controller.handle(5, Request::Activate(Activate { reason: "Why.".to_owned(), ..Activate::default() }));
-            let restored = snapshot::decode(&snapshot::encode(controller.pending_image())).expect("it decodes");
-            assert_eq!(restored.controller_election().map(|r| (r.elected_ms, &*r.reason)), Some((5, reason)));
-        }
-        let group = GroupRecord { group_id: "g".to_owned(), generation: 2, ..GroupRecord::default() };
-        let mut without_reason = controller.pending_image().clone();
-        let records =
-            controller.handle(5, Request::StoreGroup(StoreGroup { group, reason: "Why.".to_owned() })).records;
-        assert_eq!(records.get(1), Some(&rebalance("g")).filter(|_| initial_level == level));
-        without_reason.apply(without_reason.offset() + 1, LeaderEpoch(1), &records[..1]);
-        assert_eq!(without_reason.hash(), controller.pending_image().hash());
+fn only_the_reason_of_the_election_is_in_the_image() {
+    let mut controller = Controller::new(1, LeaderEpoch(1), Image::default(), ControllerConfig::default());
+    for reason in ["The node created the cluster.", "Why."] {
+        controller.handle(5, Request::Activate(Activate { reason: "Why.".to_owned(), ..Activate::default() }));
+        let restored = snapshot::decode(&snapshot::encode(controller.pending_image())).expect("it decodes");
+        assert_eq!(restored.controller_election().map(|r| (r.elected_ms, &*r.reason)), Some((5, reason)));
     }
+    let group = GroupRecord { group_id: "g".to_owned(), generation: 2, ..GroupRecord::default() };
+    let mut without_reason = controller.pending_image().clone();
+    let records = controller.handle(5, Request::StoreGroup(StoreGroup { group, reason: "Why.".to_owned() })).records;
+    assert_eq!(records.get(1), Some(&rebalance("g")));
+    without_reason.apply(without_reason.offset() + 1, LeaderEpoch(1), &records[..1]);
+    assert_eq!(without_reason.hash(), controller.pending_image().hash());
 }

@@ -227,7 +227,7 @@ fn cluster_in_epoch_2() -> Controller {
     let partitions = vec![(controller.pending_image().topic("t").expect("the topic exists").id, PartitionId(0))];
     let request = RaiseLeaderEpochs {
         broker_id: BrokerId(1),
-        broker_epoch: None,
+        broker_epoch: controller.pending_image().broker(BrokerId(1)).expect("the broker is registered").epoch,
         partitions,
         above_epoch: LeaderEpoch(1),
         lossy_partitions: Vec::new(),
@@ -320,7 +320,13 @@ fn only_replica_aborts_open_transactions_only_if_it_may_have_lost_records() {
     for lossy_partitions in [Vec::new(), partitions.clone()] {
         let (broker_id, above_epoch, stays_open) = (BrokerId(1), LeaderEpoch::UNKNOWN, lossy_partitions.is_empty());
         let partitions = partitions.clone();
-        let request = RaiseLeaderEpochs { broker_id, broker_epoch: None, partitions, above_epoch, lossy_partitions };
+        let request = RaiseLeaderEpochs {
+            broker_id,
+            broker_epoch: controller.pending_image().broker(BrokerId(1)).expect("the broker is registered").epoch,
+            partitions,
+            above_epoch,
+            lossy_partitions,
+        };
         controller.handle(1, Request::RaiseLeaderEpochs(request));
         assert_eq!(has_open_transaction(&controller), stays_open);
     }

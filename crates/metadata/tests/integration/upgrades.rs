@@ -1,8 +1,7 @@
 //! Tests when the controller raises the feature level, and what it does before then.
 
 use chronik_metadata::controller::{Controller, ControllerConfig};
-use chronik_metadata::feature_level::{FeatureLevelError, LATEST_LEVEL};
-use chronik_metadata::record::GroupRecord;
+use chronik_metadata::feature_level::{FeatureLevelError, LATEST_LEVEL as OLD, TEST_LEVEL as NEW};
 use chronik_metadata::request::*;
 use chronik_metadata::{Image, Record};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
@@ -11,9 +10,10 @@ use crate::common::*;
 
 const SESSION_MS: u64 = 9_000;
 
-/// Returns the controller of a new cluster at level 1, in which only its own broker 1 has registered.
+/// Returns the controller of a new cluster at the old level, in which only its own broker 1 has registered.
 fn founder(expected_nodes: usize) -> Controller {
-    let config = ControllerConfig { initial_level: 1, expected_nodes, ..ControllerConfig::default() };
+    let config =
+        ControllerConfig { initial_level: OLD, supported_level: NEW, expected_nodes, ..ControllerConfig::default() };
     let mut controller = Controller::new(1, LeaderEpoch(1), Image::default(), config);
     let incarnation_id = uuid::Uuid::from_u128(1);
     controller.handle(1, Request::Activate(Activate { node_id: BrokerId(1), incarnation_id, ..Activate::default() }));
@@ -21,12 +21,12 @@ fn founder(expected_nodes: usize) -> Controller {
     controller
 }
 
-/// Returns a cluster in which brokers 2 and 3 support only level 1 and have the replicas of `t-0`.
+/// Returns a cluster in which brokers 2 and 3 support only the old level and have the replicas of `t-0`.
 fn old_cluster() -> Controller {
     let mut controller = founder(0);
     for id in [2, 3] {
         controller.handle(1, Request::RegisterBroker(register(id, id as u128, None)));
-        confirm(&mut controller, 0, id, 1);
+        confirm(&mut controller, 0, id, OLD);
     }
     controller.handle(1, set_configs(ConfigResource::Broker(None), &[("min.insync.replicas", Some("2"))]));
     create_topic(
@@ -57,25 +57,24 @@ fn leader_and_elr(controller: &Controller) -> (i32, Vec<i32>) {
 #[test]
 fn level_is_raised_when_every_broker_has_confirmed_it_since_the_last_registration() {
     let mut controller = old_cluster();
-    assert_eq!(confirm(&mut controller, 0, 2, LATEST_LEVEL), 1);
+    assert_eq!(confirm(&mut controller, 0, 2, NEW), OLD);
     fence_both(&mut controller);
     controller.handle(1, Request::RegisterBroker(register(3, 7, None)));
-    assert_eq!(confirm(&mut controller, SESSION_MS, 3, LATEST_LEVEL), 1, "broker 2 may have been downgraded");
-    assert_eq!(confirm(&mut controller, SESSION_MS, 2, LATEST_LEVEL), LATEST_LEVEL);
+    assert_eq!(confirm(&mut controller, SESSION_MS, 3, NEW), OLD, "broker 2 may have been downgraded");
+    assert_eq!(confirm(&mut controller, SESSION_MS, 2, NEW), NEW);
 }
 
 #[test]
-fn level_is_raised_only_to_the_lowest_supported_one() {
+fn level_is_raised_only_to_one_that_every_node_supports() {
     let mut controller = old_cluster();
-    assert_eq!(confirm(&mut controller, 0, 2, 2), 1);
-    assert_eq!(confirm(&mut controller, 0, 3, LATEST_LEVEL), 2);
-    assert!(!controller.pending_image().supports_transactions());
-    assert_eq!(confirm(&mut controller, 0, 2, LATEST_LEVEL), LATEST_LEVEL);
+    assert_eq!(confirm(&mut controller, 0, 3, NEW + 1), OLD);
+    assert_eq!(confirm(&mut controller, 0, 2, NEW - 1), OLD, "the controller does not know this level");
+    assert_eq!(confirm(&mut controller, 0, 2, NEW + 1), NEW);
 }
 
 #[test]
 fn level_is_not_raised_while_founders_are_joining() {
-    for (expected_nodes, now_ms, level) in [(1, 0, LATEST_LEVEL), (3, 19_999, 1), (3, 20_000, LATEST_LEVEL)] {
+    for (expected_nodes, now_ms, level) in [(1, 0, NEW), (3, 19_999, OLD), (3, 20_000, NEW)] {
         let mut controller = founder(expected_nodes);
         run_ticks(&mut controller, 0);
         run_ticks(&mut controller, now_ms);
@@ -85,45 +84,27 @@ fn level_is_not_raised_while_founders_are_joining() {
 
 #[test]
 fn node_that_is_too_old_cannot_register() {
-    let request = Request::RegisterBroker(RegisterBroker { supported_level: 1, ..register(4, 4, None) });
+    let request = Request::RegisterBroker(RegisterBroker { supported_level: OLD, ..register(4, 4, None) });
     assert_eq!(old_cluster().pending_image().check_feature_level(&request), Ok(()));
-    let error = FeatureLevelError::NodeTooOld { level: LATEST_LEVEL, supported: 1 };
-    assert_eq!(controller(1).pending_image().check_feature_level(&request), Err(error));
+    let error = FeatureLevelError::NodeTooOld { level: NEW, supported: OLD };
+    let mut upgraded = founder(1);
+    run_ticks(&mut upgraded, 0);
+    assert_eq!(upgraded.pending_image().check_feature_level(&request), Err(error));
 }
 
 #[test]
-fn records_at_level_1_have_no_owner_and_no_removal_bound() {
-    let mut controller = old_cluster();
-    let group = GroupRecord { group_id: "g".to_owned(), owner: "User:a".to_owned(), ..GroupRecord::default() };
-    let records = controller.handle(1, Request::StoreGroup(StoreGroup { group, reason: String::new() })).records;
-    assert!(matches!(&records[..], [Record::Group(group)] if group.owner.is_empty()), "{records:?}");
-    let partitions =
-        vec![Reassignment { topic: "t".to_owned(), partition: PartitionId(0), replicas: Some(vec![BrokerId(2)]) }];
-    let request = AlterPartitionReassignments { partitions, allow_replication_factor_change: true };
-    let records = controller.handle(1, Request::AlterPartitionReassignments(request)).records;
-    assert_eq!(records.iter().map(Record::name).collect::<Vec<_>>(), ["PartitionChange"]);
+fn request_is_allowed_only_from_its_level() {
+    let mut controller = founder(1);
+    let error = FeatureLevelError::RequestTooNew { level: OLD, required: NEW };
+    assert_eq!(controller.pending_image().check_feature_level(&Request::WriteTestMarker), Err(error));
+    run_ticks(&mut controller, 0);
+    assert_eq!(controller.pending_image().check_feature_level(&Request::WriteTestMarker), Ok(()));
+    let records = controller.handle(1, Request::WriteTestMarker).records;
+    assert_eq!(records.iter().map(Record::required_level).collect::<Vec<_>>(), [NEW]);
 }
 
 #[test]
-fn elections_at_level_1_need_no_reports_and_skip_a_broker_that_lost_records() {
-    for is_unclean in [false, true] {
-        let mut controller = old_cluster();
-        fence_both(&mut controller);
-        let partitions = vec![(controller.pending_image().topic("t").expect("the topic exists").id, PartitionId(0))];
-        let request = RaiseLeaderEpochs {
-            broker_id: BrokerId(2),
-            broker_epoch: None,
-            partitions,
-            above_epoch: LeaderEpoch::UNKNOWN,
-            lossy_partitions: Vec::new(),
-        };
-        controller.handle(1, Request::RaiseLeaderEpochs(request));
-        confirm(&mut controller, SESSION_MS, 2, 1);
-        assert_eq!(leader_and_elr(&controller), (-1, vec![3]));
-        match is_unclean {
-            true => drop(controller.handle(1, Request::ElectLeaders(ElectLeaders { unclean: true, partitions: None }))),
-            false => _ = confirm(&mut controller, SESSION_MS, 3, 1),
-        }
-        assert_eq!(leader_and_elr(&controller).0, if is_unclean { 2 } else { 3 });
-    }
+#[should_panic(expected = "a record needs feature level")]
+fn controller_never_writes_a_record_above_the_level() {
+    old_cluster().handle(1, Request::WriteTestMarker);
 }

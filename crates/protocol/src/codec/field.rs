@@ -95,7 +95,7 @@ impl Field for Uuid {
     }
 }
 
-// Strings and byte fields are not inlined, because hundreds of copies would lengthen the build.
+// Strings and byte fields are not inlined, because hundreds of copies would enlarge the binary.
 impl Field for StrBytes {
     const PREFIX: Prefix = Prefix::ShortLength;
 

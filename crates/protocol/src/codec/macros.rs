@@ -76,8 +76,6 @@ macro_rules! message {
             }
 
             impl codec::Decodable for $name {
-                // The broker does not use this function for requests. If it is inlined, only its callers compile it.
-                #[inline]
                 fn decode(from: &mut Bytes, version: i16) -> Result<Self, ProtoError> {
                     codec::decode(from, version, DecodeLimits::NONE)
                 }

@@ -1,4 +1,4 @@
-//! The encoder and decoder behind the generated [`messages`](crate::messages) (decision 0051).
+//! The encoder and decoder behind the generated [`messages`](crate::messages) (`docs/decisions/protocol.md`).
 //!
 //! All messages are read from a [`Reader`] and written to a [`Writer`]. Neither is generic, so each message is compiled
 //! only once.

@@ -1,6 +1,6 @@
 //! Reconstructs a cluster's committed metadata log, taking each entry from the first node that publishes it. Uses it to
 //! check that a leader has all committed entries, that voter changes are safe, and that a consumer group has one
-//! coordinator at a time (invariants M3, M11 and G4 in docs/testing.md).
+//! coordinator at a time (invariants M3, M11 and G4 in docs/internals/testing.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,7 +76,7 @@ impl CommittedLog {
         let mut violations = check_voter_change(&before, &image);
         // The first entry sets the feature level for its own records.
         let allowed = if before.feature_level() == 0 { &image } else { &before };
-        let too_new = entry.records.iter().filter(|record| !allowed.supports(record.feature()));
+        let too_new = entry.records.iter().filter(|record| !allowed.supports(record.required_level()));
         violations.extend(too_new.map(|record| format!("M14: the feature level does not allow {record:?}")));
         self.0.insert(entry.offset, image);
         violations

@@ -1,5 +1,5 @@
 //! Checks one consumer group's partition assignments and offset commits: no acknowledged commit is lost, stale
-//! generations have no effect, and a partition has at most one owner (invariants G1 to G3 in docs/testing.md).
+//! generations have no effect, and a partition has at most one owner (G1 to G3 in docs/internals/testing.md).
 
 use std::collections::BTreeMap;
 

@@ -26,7 +26,7 @@
 //! | G4 | A group has one coordinator at a time | [`committed`] |
 //!
 //! [`records`] checks the data invariants D1 to D5, D8, D12 and D13, [`unclean`] checks D15, and [`transactions`]
-//! checks T1 to T3 and T6. [`exits`] checks L5 and L6. They are listed in docs/testing.md.
+//! checks T1 to T3 and T6. [`exits`] checks L5 and L6. They are listed in docs/internals/testing.md.
 
 pub mod committed;
 pub mod exits;

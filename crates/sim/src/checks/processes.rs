@@ -15,7 +15,7 @@ pub fn check_stale_response(response: &Response) -> Result<(), String> {
         Response::AllocateProducerIds(result) => result.is_ok(),
         Response::AlterPartition(result) => result.is_ok(),
         Response::RaiseLeaderEpochs(result) => *result != Ok(0),
-        Response::CommitOffsets(result) => result.is_ok(),
+        Response::GroupWrite(result) => result.is_ok(),
         // The simulation sends stale requests only of the types above. A response of any other type is unexpected, so
         // it fails the check.
         _ => true,

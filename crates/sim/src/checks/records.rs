@@ -98,7 +98,7 @@ impl RecordChecker {
     }
 
     /// Returns whether a follower whose disk was full may start at this position, above the leader's log start offset.
-    /// Such a follower deletes expired records without waiting for the leader (decision 0044).
+    /// Such a follower deletes expired records without waiting for the leader (`docs/decisions/corruption.md`).
     pub fn allows_later_start(&self, leader_start: i64, (partition, offset): Position) -> bool {
         offset > leader_start && self.is_expired((partition, offset - 1))
     }

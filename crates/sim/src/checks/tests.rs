@@ -215,6 +215,12 @@ fn check_old_broker(level: u32) -> Vec<String> {
     violations
 }
 
+fn check_record_above_the_level() -> Vec<String> {
+    let mut log = log()[..2].to_vec();
+    log.push((1, vec![Record::TestMarker(Default::default())]));
+    MetadataChecker::default().append_committed("cluster", &entries(&log))
+}
+
 fn check_voter_changes(changes: &[(i32, &[u64])]) -> Vec<String> {
     MetadataChecker::default().append_committed("cluster", &entries(&voters(changes)))
 }
@@ -287,6 +293,7 @@ fn injected_violations() -> Vec<(&'static str, Vec<String>)> {
         ("M12", check_appended(vec![vec![remove(), topic(2)]])),
         ("M13", check_images(&backwards, &[])),
         ("M14", check_old_broker(2)),
+        ("M14", check_record_above_the_level()),
         ("G1", check_appended(vec![vec![commit(4)]])),
         ("G1", check_group(|group| group.committed(0).check_read(5, 4))),
         ("G2", check_group(|_| check_stale_commit(1, 0))),

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct UncleanHistory {
     /// The offset below which the operator has deleted the records.
     pub log_start: i64,
-    /// The offsets that a fault has destroyed on the only replica, which may therefore skip them (decision 0069).
+    /// The offsets that a fault has destroyed on the only replica, which may therefore skip them
+    /// (`docs/decisions/corruption.md`).
     pub skippable: BTreeSet<i64>,
     pub is_compacted: bool,
     sent: u64,

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_metadata::feature_level::LATEST_LEVEL;
+use chronik_metadata::feature_level::TEST_LEVEL;
 use chronik_metadata::image::Broker;
 use chronik_metadata::request::{
     AllocateProducerIds, AlterPartition, BrokerHeartbeat, CommitOffsets, CoordinatorWrite, RaiseLeaderEpochs,
@@ -63,7 +63,7 @@ async fn send_stale_requests(
         fingerprint: None,
         disk: Default::default(),
         sync_latency: Default::default(),
-        supported_level: LATEST_LEVEL,
+        supported_level: TEST_LEVEL,
         unreachable_brokers: Vec::new(),
     };
     if let Ok(Ok(Ok(response))) = timeout(REQUEST_TIMEOUT, controller.heartbeat(heartbeat)).await {
@@ -94,7 +94,7 @@ fn requests((incarnation, since): &Incarnation, image: &Image) -> Vec<Request> {
             endpoints: incarnation.endpoints.clone(),
             rack: incarnation.rack.clone(),
             previous_epoch: Some(-1),
-            supported_level: LATEST_LEVEL,
+            supported_level: TEST_LEVEL,
             is_controller_only: false,
         })
     }));
@@ -111,7 +111,6 @@ fn requests((incarnation, since): &Incarnation, image: &Image) -> Vec<Request> {
             isr: vec![(broker_id, -1)],
         }));
         let partitions = vec![(topic_id, partition)];
-        let broker_epoch = Some(broker_epoch);
         requests.push(Request::RaiseLeaderEpochs(RaiseLeaderEpochs {
             broker_id,
             broker_epoch,

@@ -92,8 +92,9 @@ impl Simulation<'_> {
         self.set_faults(vec![Fault::Links { pairs: self.links_to_leader(), link }])?;
         let partitions = self.partitions();
         self.run_client("R3: writes did not resume after a leader became unreachable", "drill", |run| async move {
-            // A partition with two replicas may keep its leader and shrink its ISR (decision 0067). The follower's lag
-            // starts with the first append, so the waits would add up if the partitions were written only in turn.
+            // A partition with two replicas may keep its leader and shrink its ISR (`docs/decisions/failover.md`). The
+            // follower's lag starts with the first append, so the waits would add up if the partitions were written
+            // only in turn.
             for index in (0..PARTITIONS).filter(|index| partitions[*index as usize].replicas().len() == 2) {
                 let producer = Producer::idempotent(FIRST_PRODUCER - 1 - index as u32, index);
                 records::produce(run.clone(), Producer { is_idempotent: false, ..producer }).await;

@@ -52,7 +52,7 @@ impl Simulation<'_> {
                 return Err(format!("A2: the replacement of {} has filled the disk of {}", name(lost), name(node)));
             }
         }
-        // The only node of a rack is not replaced (decision 0068).
+        // The only node of a rack is not replaced (`docs/decisions/operations.md`).
         let racks = self.plan.racks.as_bytes();
         let is_replaceable =
             racks.is_empty() || (0..racks.len()).any(|node| node != lost && racks[node] == racks[lost]);

@@ -5,4 +5,5 @@ mod scenarios;
 mod seeds;
 
 // The simulations spend much of their time in the allocator.
-use chronik_allocator as _;
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

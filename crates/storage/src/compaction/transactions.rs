@@ -2,8 +2,8 @@
 //!
 //! Compaction removes aborted records and clears the transactional flag of the batches that it retains. The compacted
 //! part of a log therefore means the same with and without its markers. A follower needs this: it can copy a committed
-//! record shortly before the leader removes the record and then its marker, while the clean offset (decision 0046)
-//! stays the same.
+//! record shortly before the leader removes the record and then its marker, while the clean offset
+//! (`docs/decisions/compaction.md`) stays the same.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -13,7 +13,7 @@ use super::{Commit, Journal};
 use crate::log::Log;
 
 /// The size in bytes of the largest append that is journaled. For a larger one, writing the bytes twice costs more
-/// than the separate fsync (decision 0064).
+/// than the separate fsync (`docs/decisions/storage.md`).
 const MAX_APPEND_BYTES: usize = 128 << 10;
 
 /// The journaled batches of one log.
@@ -85,8 +85,9 @@ impl Log {
     pub fn complete_commits(&mut self) {
         let mut durable = self.durable_offset();
         let Some(journaled) = self.journaled.as_mut().filter(|journaled| !journaled.pending.is_empty()) else { return };
+        let first_kept = self.pending_deletion.as_ref().map_or(Offset(0), |pending| pending.first_kept());
         // A replay cannot restore a segment file that was deleted externally. A flush reports that as an error.
-        if self.failed || !self.unsynced.are_files_linked() {
+        if self.failed || !self.unsynced.are_files_linked(first_kept) {
             return journaled.pending.clear();
         }
         while let Some((offsets, commit)) = journaled.pending.front() {

@@ -1,4 +1,4 @@
-//! The write-ahead journal that all logs of a data directory share (decision 0064).
+//! The write-ahead journal that all logs of a data directory share (`docs/decisions/storage.md`).
 //!
 //! A log writes a small batch to its segment file as usual, and also *stages* a copy here. [`Journal::commit`] makes
 //! the staged batches of all logs durable with one fsync. Only the replay after a crash reads the journal.
@@ -94,8 +94,6 @@ struct State {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Status {
-    /// [`Journal::enable`] has not been called.
-    Disabled,
     Writable,
     /// A commit lacked disk space or file descriptors. No batches are accepted until the next checkpoint ends.
     Exhausted,
@@ -106,7 +104,7 @@ enum Status {
 }
 
 impl Journal {
-    /// Replays the journal that a crash has left in the data directory `dir`, and returns an empty, disabled journal.
+    /// Replays the journal that a crash has left in the data directory `dir`, and returns an empty journal.
     /// Call this before any log is opened. The active file is sealed at `checkpoint_bytes`.
     ///
     /// # Errors
@@ -117,7 +115,7 @@ impl Journal {
         replay::replay(&*disk, dir, &random)?;
         let [active, standby] = JournalFile::both(dir).map(Some);
         let state = State {
-            status: Status::Disabled,
+            status: Status::Writable,
             staged: Staged::default(),
             next_commit: Arc::default(),
             running_commit: None,
@@ -134,14 +132,6 @@ impl Journal {
         let state = Mutex::new(state);
         let committed = Condvar::new();
         Ok(Journal { disk, dir: dir.to_owned(), random, checkpoint_bytes, state, committed })
-    }
-
-    /// Makes the journal accept batches. Call this only if every version that may open the data directory replays it.
-    pub fn enable(&self) {
-        let mut state = self.state.lock();
-        if state.status == Status::Disabled {
-            state.status = Status::Writable;
-        }
     }
 
     /// Limits the size of the batches that a replay may have to restore, so that reserved disk space can hold them.
@@ -178,6 +168,11 @@ impl Journal {
         Some(state.next_commit.clone())
     }
 
+    /// Returns whether [`Journal::revoke`] needs a commit for the partition directory `name`.
+    pub fn has_entries(&self, name: &str) -> bool {
+        self.state.lock().has_entries(name)
+    }
+
     /// Durably marks all entries for the partition directory `name` as obsolete. Performs no I/O if there are none.
     ///
     /// # Errors
@@ -185,8 +180,7 @@ impl Journal {
     /// Returns an error if the commit fails. Unless the disk is full, the journal cannot be used afterward.
     pub fn revoke(&self, name: &str) -> io::Result<()> {
         let mut state = self.state.lock();
-        let has_entries = state.logs.contains_key(name) || state.staged.logs.contains_key(name);
-        if !has_entries || is_injected(Fault::RevocationSkipped) {
+        if !state.has_entries(name) || is_injected(Fault::RevocationSkipped) {
             return Ok(());
         }
         if !state.is_open() {
@@ -373,9 +367,7 @@ impl Journal {
         while state.active.is_none() {
             self.committed.wait(&mut state);
         }
-        if std::mem::replace(&mut state.status, Status::Closed) == Status::Disabled {
-            return Ok(());
-        }
+        state.status = Status::Closed;
         let mut files = JournalFile::both(&self.dir);
         files.sort_by_key(|file| state.active.as_ref().is_some_and(|active| active.path == file.path));
         files.iter().try_for_each(|file| file.delete(&*self.disk))
@@ -383,6 +375,10 @@ impl Journal {
 }
 
 impl State {
+    fn has_entries(&self, name: &str) -> bool {
+        self.logs.contains_key(name) || self.staged.logs.contains_key(name)
+    }
+
     fn is_open(&self) -> bool {
         matches!(self.status, Status::Writable | Status::Exhausted)
     }

@@ -1,5 +1,5 @@
 //! Replay of the journal after a crash. It writes the intact batches to their segment files, and leaves a [`Hint`] for
-//! log recovery about everything else that the journal proves (decision 0069).
+//! log recovery about everything else that the journal proves (`docs/decisions/corruption.md`).
 
 use std::collections::BTreeSet;
 use std::io;

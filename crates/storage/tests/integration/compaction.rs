@@ -17,7 +17,7 @@ use crate::common::*;
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
-fn compaction_options() -> CompactionOptions {
+pub fn compaction_options() -> CompactionOptions {
     CompactionOptions {
         min_cleanable_dirty_ratio: 0.0,
         min_compaction_lag_ms: 0,

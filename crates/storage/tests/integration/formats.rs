@@ -152,7 +152,8 @@ fn offset_checkpoint_round_trips() {
         assert!(checkpoint::read_offsets(&disk, &path).is_err(), "bit {bit} was flipped");
     }
     replace_file(&disk, &path, &text[..text.len() - 18]).expect("write the file");
-    assert_eq!(checkpoint::read_offsets(&disk, &path).expect("a file without a checksum is valid"), offsets);
+    assert!(matches!(checkpoint::read_offsets(&disk, &path), Err(CheckpointError::NoChecksum { .. })));
+    assert_eq!(checkpoint::inspect_offsets(&disk, &path).expect("Kafka writes no checksum"), offsets);
 }
 
 #[test]

@@ -338,7 +338,7 @@ fn out_of_order_leader_epoch_is_repaired() {
 }
 
 #[test]
-fn corrupt_or_stale_epoch_checkpoint_changes_no_batch() {
+fn epoch_checkpoint_without_a_checksum_changes_no_batch() {
     let bad_checkpoints =
         ["3\n2 0\n7 20\n8 40", "3\n2 0\n5 10\n8 40", "3\n2 0\n5 21\n8 40", "3\n2 0\n5 20\n9 40", "1\n2 0"];
     for (entries, last_shutdown) in bad_checkpoints
@@ -382,7 +382,10 @@ fn epoch_missing_from_checkpoint_is_repaired() {
     for bad in [45, 59] {
         let disk = disk();
         let batches = write_log_with_epochs(&disk);
-        replace_file(&disk, &dir().join("leader-epoch-checkpoint"), b"0\n2\n2 0\n5 20\n").expect("write the file");
+        let entries = "0\n2\n2 0\n5 20\n";
+        let crc = crc32c::crc32c_append(crc32c::crc32c(TOPIC_ID.as_bytes()), entries.as_bytes());
+        let text = format!("{entries}# crc32c {crc:08x}\n");
+        replace_file(&disk, &dir().join("leader-epoch-checkpoint"), text.as_bytes()).expect("write the file");
         flip(&disk, bad, LEADER_EPOCH + 1, 0);
         let (log, _) = open(
             &disk,

@@ -300,7 +300,7 @@ fn offline_check_accepts_segments_that_retention_deleted_after_the_checkpoint() 
     let (disk, _) = write_log();
     let (mut log, _) = open(&disk, &replica(false), with_recovery_point(END), LastShutdown::Clean);
     log.advance_log_start(Offset(END / 2));
-    assert!(log.delete_below_start(NOW).expect("delete segments").removed_segments > 0);
+    assert!(delete_below_start(&mut log) > 0);
     check_files(&disk, &dir(), with_recovery_point(END), false).expect("the log should be intact");
 }
 

@@ -3,6 +3,7 @@
 mod common;
 mod compaction;
 mod crash;
+mod deletion;
 mod follower;
 mod formats;
 mod fuzz_regressions;

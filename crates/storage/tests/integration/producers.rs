@@ -264,7 +264,7 @@ fn snapshot_below_the_first_segment_does_not_reject_the_next_sequence_number() {
     append(&mut log, 1, 0, 1, 1);
     sync(&mut log);
     log.advance_log_start(Offset(2));
-    assert_eq!(log.delete_below_start(NOW).unwrap().removed_segments, 1);
+    assert_eq!(delete_below_start(&mut log), 1);
     disk.crash(CrashMode::KeepAll);
     let (log, _) = open(&disk, &options(), with_recovery_point(0), LastShutdown::Unclean);
     assert_eq!(check(&log, 1, 0, 2, 1), Ok(SequenceCheck::New));

@@ -399,7 +399,7 @@ fn ticket_covers_only_earlier_appends() {
     assert_eq!(rest.end_offset(), 5);
     rest.run().expect("run the sync ticket");
     log.complete_sync(&rest);
-    assert!(log.sync_ticket().is_none() && !log.has_unsynced());
+    assert!(log.sync_ticket().is_none() && !log.is_failed());
     log.complete_sync(&ticket);
     assert_eq!(log.synced_offset(), 5, "completing a ticket twice should have no effect");
 }

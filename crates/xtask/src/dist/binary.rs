@@ -117,10 +117,11 @@ fn require_rust_target(arch: Arch) -> Result<(), Failed> {
 fn zigbuild(release: &Release, arch: Arch) -> Result<(), Failed> {
     let target = format!("{}.2.{OLDEST_GLIBC_MINOR}", arch.target());
     let mut command = Command::new(release.tools.join("cargo-zigbuild"));
-    command.args(["zigbuild", "--locked", "--profile", "dist", "--package", "chronik", "--target", &target]);
+    command.args(["zigbuild", "--locked", "--release", "--package", "chronik", "--target", &target]);
     command.arg("--target-dir").arg(target_dir());
     command.current_dir(root()).env("SOURCE_DATE_EPOCH", &release.epoch);
     command.env("REQUIRE_CHRONIK_CONSOLE", "1");
+    command.env("CARGO_PROFILE_RELEASE_STRIP", "symbols");
     command.env("CARGO_ZIGBUILD_PYTHON_PATH", release.tools.join("python"));
     // By default, both caches are in the user's home directory.
     let cache = target_dir().join("zig-cache");
@@ -128,7 +129,7 @@ fn zigbuild(release: &Release, arch: Arch) -> Result<(), Failed> {
 }
 
 fn built_path(arch: Arch) -> PathBuf {
-    target_dir().join(arch.target()).join("dist/chronik")
+    target_dir().join(arch.target()).join("release/chronik")
 }
 
 /// Returns the highest N of the `GLIBC_2.N` symbol versions in the output of `readelf`, but at least the oldest

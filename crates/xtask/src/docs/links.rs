@@ -1,4 +1,5 @@
-//! Checks that relative links in Markdown files resolve, and that the book's table of contents lists every page.
+//! Checks that relative links in Markdown files and the design decisions that Rust comments cite resolve, and that the
+//! book's table of contents lists every page.
 
 use std::path::Path;
 
@@ -6,7 +7,7 @@ use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
 use crate::run::{Failed, files_with_extension, read, root};
 
-/// Returns one message for each broken link and each page that `docs/SUMMARY.md` does not list.
+/// Returns one message for each broken link or citation and each page that `docs/SUMMARY.md` does not list.
 pub fn problems() -> Result<Vec<String>, Failed> {
     let book = root().join("docs");
     let summary = book.join("SUMMARY.md");
@@ -19,7 +20,18 @@ pub fn problems() -> Result<Vec<String>, Failed> {
         let broken = relative_links(&read(&page)?).into_iter().filter(|link| !resolves(&page, link));
         problems.extend(broken.map(|link| format!("{} has a broken link to {link}", page.display())));
     }
+    for file in files_with_extension(&root(), "rs")? {
+        let source = read(&file)?;
+        let missing = cited_decisions(&source).into_iter().filter(|page| !root().join(page).exists());
+        problems.extend(missing.map(|page| format!("{} cites {page}, which does not exist", file.display())));
+    }
     Ok(problems)
+}
+
+fn cited_decisions(source: &str) -> Vec<&str> {
+    let comments = source.lines().filter(|line| line.trim_start().starts_with("//"));
+    let words = comments.flat_map(|line| line.split([' ', '`', '(', ')', ',', '#']));
+    words.filter(|word| word.starts_with("docs/decisions/")).map(|word| word.trim_end_matches('.')).collect()
 }
 
 fn resolves(page: &Path, link: &str) -> bool {
@@ -62,6 +74,12 @@ mod tests {
     fn external_links_and_code_are_ignored() {
         let text = "[a](a.md#b) ![c](c.svg) [d](https://example.com) `[e](e.md)`";
         assert_eq!(relative_links(text), ["a.md#b", "c.svg"]);
+    }
+
+    #[test]
+    fn only_comments_cite_decisions() {
+        let source = "//! A (`docs/decisions/a.md`).\n  // See docs/decisions/b.md.\nread(docs/decisions/c.md)";
+        assert_eq!(cited_decisions(source), ["docs/decisions/a.md", "docs/decisions/b.md"]);
     }
 
     #[test]

@@ -1,5 +1,4 @@
-//! Generates the tables and charts of `docs/results.md` from the runs that `cargo xtask bench --out docs/data` and
-//! `cargo xtask console-cost --record` stored.
+//! Generates the tables and charts of `docs/results.md` from the runs that `cargo xtask bench --out docs/data` stored.
 
 mod sections;
 
@@ -13,39 +12,21 @@ use crate::run::{Failed, read, root};
 
 /// The subjects that the page shows, by their names in the data files. The colors are from the Okabe-Ito palette, which
 /// color-blind readers can distinguish.
-const SUBJECTS: [(&str, Series); 5] = [
+const SUBJECTS: [(&str, Series); 3] = [
     ("chronik-sync", ("Chronik (fsync)", RGBColor(0, 114, 178))),
     ("chronik-async", ("Chronik (flush.mode=async)", RGBColor(86, 180, 233))),
-    ("chronik-previous", ("Previous build (fsync)", RGBColor(204, 121, 167))),
     ("kafka", ("Apache Kafka (no fsync)", RGBColor(230, 159, 0))),
-    ("machine", ("Without a broker", RGBColor(0, 158, 115))),
 ];
 const NOT_MEASURED: &str = "not measured";
 
-/// One JSON line of a benchmark results file. The `data` module of `chronik-bench` defines the format, except
-/// for `Figure`, which `tests/system/measurements/figures.py` writes.
+/// One JSON line of a benchmark results file. The `data` module of `chronik-bench` defines the format.
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 enum Entry {
-    Run {
-        date: String,
-        commit: String,
-        command: String,
-        machine: String,
-        rounds: u32,
-        #[serde(default)]
-        versions: Vec<String>,
-    },
+    Run { commit: String, command: String },
     Measurement(Measurement),
-    Figure {
-        label: String,
-        result: String,
-        goal: String,
-    },
-    Goal(Goal),
-    Failure {
-        message: String,
-    },
+    Goal { met: Option<bool> },
+    Failure {},
 }
 
 #[derive(Deserialize)]
@@ -56,30 +37,16 @@ struct Measurement {
     median: Option<f64>,
 }
 
-/// A goal and its outcome, which is `None` if a measurement is missing. The goal of a `Figure` has only an outcome.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Goal {
-    row: String,
-    metric: String,
-    bound: String,
-    value: Option<f64>,
-    met: Option<bool>,
-}
-
 /// The results of one benchmark run, parsed from its data file.
 #[derive(Default)]
 struct Run {
-    /// A Markdown list that states the command, commit, date and machine.
-    provenance: String,
-    /// The version of the earlier Chronik build, if the run had one.
-    previous_build: Option<String>,
+    command: String,
+    commit: String,
     measurements: Vec<Measurement>,
-    /// The Markdown table rows of a run that measures only Chronik.
-    figures: String,
-    goals: Vec<Goal>,
-    /// Error messages for the measurements that have no result or completed only some of the benchmark's rounds.
-    failures: Vec<String>,
+    /// Whether each goal was met. A goal that was not measured counts as missed.
+    goals: Vec<bool>,
+    /// The number of measurements that have no result or completed only some of the benchmark's rounds.
+    failures: usize,
 }
 
 impl Run {
@@ -94,18 +61,13 @@ impl Run {
         let mut run = Run::default();
         for entry in serde_json::Deserializer::from_str(text).into_iter() {
             match entry? {
-                Entry::Run { date, commit, command, machine, rounds, versions } => {
-                    let previous = versions.iter().find_map(|version| version.strip_prefix("chronik-previous: "));
-                    run.previous_build = previous.map(str::to_owned);
-                    let rounds = if rounds == 1 { "One round".into() } else { format!("Medians of {rounds} rounds") };
-                    run.provenance = format!(
-                        "- Command: `{command}`\n- {rounds}, commit `{commit}`, {date}\n- Machine: {machine}\n"
-                    );
+                Entry::Run { commit, command } => {
+                    run.commit = commit;
+                    run.command = command;
                 }
                 Entry::Measurement(measurement) => run.measurements.push(measurement),
-                Entry::Figure { label, result, goal } => run.figures += &format!("| {label} | {result} | {goal} |\n"),
-                Entry::Goal(goal) => run.goals.push(goal),
-                Entry::Failure { message } => run.failures.push(message.replace('\n', " ")),
+                Entry::Goal { met } => run.goals.push(met == Some(true)),
+                Entry::Failure {} => run.failures += 1,
             }
         }
         Ok(run)
@@ -149,13 +111,12 @@ impl Run {
     fn markdown(&self, section: &Section, pages: &mut Vec<Page>) -> Result<String, Failed> {
         let mut text = String::new();
         for view in section.views {
-            let (series, groups) = match view {
-                View::Chart(_, _, lines) | View::Table(lines) => self.groups(lines),
-                View::Goals => Default::default(),
-            };
+            let (View::Chart(_, _, lines) | View::Table(lines)) = view;
+            let (series, groups) = self.groups(lines);
+            if series.is_empty() {
+                continue;
+            }
             match view {
-                View::Goals => text += &self.goal_table(),
-                _ if series.is_empty() => continue,
                 View::Chart(file, title, _) => {
                     pages.push((root().join(format!("docs/charts/{file}.svg")), bar_chart(title, &series, &groups)?));
                     text += &format!("![{title}](charts/{file}.svg)\n");
@@ -167,29 +128,17 @@ impl Run {
         Ok(text + &self.notes(section.name))
     }
 
-    fn goal_table(&self) -> String {
-        let mut text = "| Benchmark | Metric | Goal | Measured | Outcome |\n|---|---|---|--:|---|\n".to_owned();
-        for Goal { row, metric, bound, value, met } in &self.goals {
-            let value = value.map(three_significant_digits).unwrap_or_default();
-            let outcome = met.map_or(NOT_MEASURED, |met| if met { "met" } else { "**missed**" });
-            text += &format!("| {row} | {metric} | {bound} | {value} | {outcome} |\n");
-        }
-        text
-    }
-
     /// Returns the Markdown list that follows a run's table.
     fn notes(&self, name: &str) -> String {
-        let mut text = self.provenance.clone();
-        let has_previous = self.measurements.iter().any(|found| found.subject == "chronik-previous");
-        text.extend(
-            self.previous_build.iter().filter(|_| has_previous).map(|build| format!("- Previous build: {build}\n")),
-        );
-        text += &format!("- Raw data: [{name}.jsonl](data/{name}.jsonl)\n");
-        if !self.goals.is_empty() {
-            let missed = self.goals.iter().filter(|goal| goal.met != Some(true)).count();
-            text += &format!("- Goals missed or not measured: {missed} of {}\n", self.goals.len());
+        let Run { command, commit, goals, failures, .. } = self;
+        let mut text = format!("- Command: `{command}`\n- [Raw data](data/{name}.jsonl) of commit `{commit}`\n");
+        let missed = goals.iter().filter(|met| !**met).count();
+        if missed > 0 {
+            text += &format!("- Missed goals: {missed} of {}\n", goals.len());
         }
-        text.extend(self.failures.iter().map(|failure| format!("- Failed measurement: {failure}\n")));
+        if *failures > 0 {
+            text += &format!("- Failed measurements: {failures}\n");
+        }
         text
     }
 }
@@ -203,9 +152,6 @@ pub(super) fn pages() -> Result<Vec<Page>, Failed> {
         blocks
             .push((section.name.to_owned(), text.unwrap_or_else(|| "This section has not been measured yet.".into())));
     }
-    let console = Run::load("console")?.ok_or_else(|| Failed("docs/data/console.jsonl is missing".into()))?;
-    let table = format!("| | Result | Goal |\n|---|---|---|\n{}\n{}", console.figures, console.notes("console"));
-    blocks.push(("console".to_owned(), table));
     pages.push(page_with_blocks("docs/results.md", &blocks)?);
     Ok(pages)
 }
@@ -263,7 +209,6 @@ mod tests {
             View::Chart("shown", "Shown", Lines::Matching("a", "m")),
             View::Chart("empty", "Empty", Lines::Matching("c", "m")),
             View::Table(Lines::Matching("", "m")),
-            View::Goals,
         ];
         let mut pages = Vec::new();
         let text = Run::parse(text).expect("valid").markdown(&Section { name: "run", views: VIEWS }, &mut pages);
@@ -272,8 +217,7 @@ mod tests {
         for expected in [
             "![Shown](charts/shown.svg)\n\n| | Chronik (fsync) | Apache Kafka (no fsync) |\n",
             "| b | 1.00 | not measured |\n| a | 2.00 | 3.00 |\n",
-            "| a | m | ≤ 1 | 2.00 | **missed** |\n| b | m | ≤ 1 |  | not measured |\n",
-            "- Goals missed or not measured: 2 of 3\n- Failed measurement: lost\n",
+            "- Missed goals: 2 of 3\n- Failed measurements: 1\n",
         ] {
             assert!(text.contains(expected), "{text}");
         }

@@ -13,7 +13,7 @@ use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::marker::{Marker, MarkerType};
 use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use chronik_storage::unclean::{self, UncleanPartitions};
-use chronik_storage::{CheckpointedOffsets, LastShutdown, Log, LogOptions, checkpoint};
+use chronik_storage::{CheckpointedOffsets, FileCache, LastShutdown, Log, LogOptions, checkpoint};
 
 pub(super) const NOW_MS: i64 = 1_700_000_000_000;
 pub(super) const TOPIC_ID: TopicId = TopicId::from_u128(0x0123_4567_89ab_4cde_8fed_cba9_8765_4321);
@@ -77,7 +77,8 @@ const CORRUPT_RANGES_FILE: &str = "damaged-ranges";
 
 fn open(disk: &SimDisk, checkpointed: CheckpointedOffsets, shutdown: LastShutdown) -> Log {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    let opened = Log::open(disk, log_dir(), TOPIC_ID, options(), checkpointed, shutdown, NOW_MS, BlockPool::default());
+    let cache = FileCache::new(disk, BlockPool::default());
+    let opened = Log::open_in(&cache, log_dir(), TOPIC_ID, options(), checkpointed, shutdown, NOW_MS);
     opened.expect("a valid log can be opened").0
 }
 

@@ -305,9 +305,7 @@ impl AuditedChanges {
             }
         }
     }
-}
 
-impl AuditedChanges {
     fn error_of(&self, resource: &str) -> Option<ErrorCode> {
         let code = self.error_codes.get(resource).or(self.error_codes.get(&AuditedChanges::ALL));
         code.copied().and_then(ErrorCode::from_code)

@@ -116,7 +116,11 @@ pub(crate) fn topic_message() -> Option<StrBytes> {
 
 /// Returns the message that Apache Kafka sends with `CLUSTER_AUTHORIZATION_FAILED`.
 pub(crate) fn cluster_message() -> Option<StrBytes> {
-    Some(text("Cluster authorization failed."))
+    Some(text(cluster_error().1))
+}
+
+pub(crate) fn cluster_error() -> (ErrorCode, String) {
+    (ErrorCode::ClusterAuthorizationFailed, "Cluster authorization failed.".to_owned())
 }
 
 /// Removes the items that fail `check` and returns each with its error code.

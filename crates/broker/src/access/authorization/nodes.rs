@@ -7,8 +7,8 @@ use chronik_security::{Acls, Principal, Requester};
 
 use crate::context::origin::Origin;
 
-/// Returns whether the connection `origin` may send the inter-node requests that nodes send to `listener`. Decision
-/// 0038 explains the rules.
+/// Returns whether the connection `origin` may send the inter-node requests that nodes send to `listener`.
+/// `docs/decisions/security.md` explains the rules.
 pub(crate) fn is_node(config: &BrokerConfig, image: &Image, listener: &NodeListener, origin: &Origin) -> bool {
     if origin.is_delegated || listener.index.is_none() {
         return false;

@@ -1,6 +1,5 @@
 //! Resolves the broker addresses that are advertised to clients.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use chronik_config::HostPort;
@@ -61,7 +60,7 @@ impl AdvertisedEndpoints {
         let own_address = match &listener.advertised {
             Some(advertised) => with_default_host(&self.env, advertised),
             None if listener.address.is_unspecified() => {
-                HostPort { host: canonical_ip(origin.local.ip()), port: origin.local.port() }
+                HostPort { host: origin.local.ip().to_canonical().to_string(), port: origin.local.port() }
             }
             None => HostPort { host: listener.address.host.clone(), port: origin.local.port() },
         };
@@ -86,9 +85,4 @@ impl AdvertisedEndpoints {
 pub(super) fn with_default_host(env: &Env, advertised: &HostPort) -> HostPort {
     let host = if advertised.host.is_empty() { env.net.host_name() } else { advertised.host.clone() };
     HostPort { host, port: advertised.port }
-}
-
-/// Formats an IP address. An IPv4-mapped IPv6 address is formatted as IPv4.
-fn canonical_ip(ip: IpAddr) -> String {
-    ip.to_canonical().to_string()
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use chronik_config::{HostPort, Roles};
 use chronik_metadata::Image;
 use chronik_metadata::error::JoinQuorumError;
-use chronik_metadata::feature_level::Feature;
+use chronik_metadata::feature_level::BASE_LEVEL;
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::{JoinQuorum, JoinedQuorum};
 use chronik_metadata_log::OpenedLog;
@@ -81,20 +81,6 @@ impl JoiningNode {
         JoinQuorum { node_id, directory_id, host, port, has_log, is_empty, supported_level, is_broker_only }
     }
 
-    /// Checks that a cluster with this feature level can have a node with this node's roles and listeners. A level of 0
-    /// is unknown.
-    fn check_roles(&self, level: u32) -> Result<(), StartError> {
-        let needs_feature = self.roles == Roles::ControllerOnly || self.address.port == 0;
-        let needed = Feature::NodeRoles.level();
-        if needs_feature && (1..needed).contains(&level) {
-            return Err(StartError::Cluster(format!(
-                "this node's process.roles needs feature level {needed}, but the cluster has level {level}; use \
-                 process.roles=broker,controller until all nodes have been upgraded"
-            )));
-        }
-        Ok(())
-    }
-
     /// Builds the information that this node reports to other nodes while they look for a cluster to join or form.
     /// `cluster_id` is `None` if the node has no metadata yet.
     pub(crate) fn discovery_info(&self, cluster_id: Option<&str>) -> DiscoveryInfo {
@@ -156,7 +142,7 @@ impl JoiningNode {
         let own_member = self.member(image)?;
         let address_changed =
             (own_member.host.as_str(), own_member.port) != (&*self.address.host, self.address.port.into());
-        let is_broker_only = self.roles == Roles::BrokerOnly && image.supports(Feature::NodeRoles);
+        let is_broker_only = self.roles == Roles::BrokerOnly;
         (address_changed || is_broker_only != own_member.is_broker_only || image.should_promote(own_member))
             .then(|| self.join_request(true))
     }
@@ -190,7 +176,6 @@ pub(crate) async fn resolve_membership(
     peers: &Arc<Peers>,
 ) -> Result<Membership, StartError> {
     if let Some(member) = node.member(opened.image()).filter(|_| !opened.is_joining()) {
-        node.check_roles(opened.image().feature_level())?;
         if member.role == QuorumMember::VOTER && node.address.port == 0 {
             return Err(StartError::Cluster(
                 "this node is a voter of the metadata quorum, so it needs its controller listener. Start it with a \
@@ -231,8 +216,7 @@ fn bootstrap_cluster(
     discovered: &[DiscoveryInfo],
 ) -> Result<Membership, StartError> {
     node.initial_level =
-        discovered.iter().map(|other| other.supported_level.max(1)).fold(node.supported_level, u32::min);
-    node.check_roles(node.initial_level)?;
+        discovered.iter().map(|other| other.supported_level.max(BASE_LEVEL)).fold(node.supported_level, u32::min);
     if node.node_id == BrokerId::NONE {
         let is_taken = |id: &BrokerId| discovered.iter().any(|other| other.node_id == *id);
         node.node_id = (1..).map(BrokerId).find(|id| !is_taken(id)).unwrap_or(BrokerId(1));
@@ -350,7 +334,6 @@ async fn discover_and_join(
                          {configured_id}; correct the configured cluster ID or the addresses to join"
                     )));
                 }
-                node.check_roles(responders().map(|response| response.cluster_level).max().unwrap_or(0))?;
                 let discovered = responses.into_iter().filter_map(|(_, response)| response);
                 let controllers =
                     discovered.filter_map(|response| response.controller).map(|(host, port)| HostPort { host, port });

@@ -1,12 +1,11 @@
 //! Reports this broker's logs to the controller, which compares them to elect leaders for partitions with an empty ISR
-//! and removes incomplete replicas from the ISR and ELR (decision 0043).
+//! and removes incomplete replicas from the ISR and ELR (`docs/decisions/failover.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_env::task::{Pool, blocking_on};
-use chronik_metadata::feature_level::Feature;
 use chronik_metadata::request::{LogReport, ReportLogs};
 use chronik_metadata::{Image, Partition};
 use chronik_protocol::types::PartitionKey;
@@ -42,8 +41,6 @@ impl BrokerLifecycle {
     pub(super) async fn report_logs(&self) {
         let mut images = self.controller.log().subscribe_cluster();
         let mut leader = self.controller.log().subscribe_leader();
-        // The wait cannot fail, because the metadata log keeps the channel of images open.
-        let _ = images.wait_for(|image| image.supports(Feature::LogReports)).await;
         let mut leaderless = Leaderless::default();
         let mut reported_to = None;
         let mut check_at = Instant::now();

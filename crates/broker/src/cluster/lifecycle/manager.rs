@@ -93,12 +93,8 @@ impl BrokerLifecycle {
             let run = async {
                 // A standalone broker is its own controller and needs no heartbeats, so they start only when it becomes
                 // a quorum member.
-                let _ = lifecycle
-                    .controller
-                    .log()
-                    .subscribe_cluster()
-                    .wait_for(|image| lifecycle.node.is_member(image))
-                    .await;
+                let log = lifecycle.controller.log();
+                let _ = log.subscribe_cluster().wait_for(|image| lifecycle.node.is_member(image)).await;
                 let heartbeats = lifecycle.send_heartbeats();
                 let reports = lifecycle.report_logs();
                 let isolation = lifecycle.watch_for_isolation();
@@ -175,7 +171,8 @@ impl BrokerLifecycle {
         loop {
             let dir = self.dir.clone();
             let image = self.controller.image();
-            let (addresses, members): (_, Vec<_>) = (member_addresses(&image), image.quorum().cloned().collect());
+            let addresses = member_addresses(&image);
+            let members: Vec<_> = image.quorum().cloned().collect();
             drop(image);
             let stored = blocking_on(&*self.env.tasks, Pool::Background, move || dir.store_member_addresses(addresses));
             if let Some(Err(error)) = stored.await {

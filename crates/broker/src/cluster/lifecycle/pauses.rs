@@ -1,4 +1,4 @@
-//! Detects that the process was paused for so long that the broker may have been fenced (decision 0066).
+//! Detects that the process was paused for so long that the broker may have been fenced (`docs/decisions/failover.md`).
 //!
 //! A task keeps moving a deadline forward. Requests compare it with the clock, so they notice a pause even if they run
 //! before that task does.

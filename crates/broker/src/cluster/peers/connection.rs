@@ -56,8 +56,8 @@ impl Connection {
     ) -> io::Result<i32> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let frame = request::encode(request, version, self.correlation_id, NODE_CLIENT_ID);
-        with_timeout(io_timeout, self.stream.write_all(&frame.map_err(io::Error::other)?)).await?;
-        with_timeout(io_timeout, self.stream.flush()).await?;
+        timeout(io_timeout, self.stream.write_all(&frame.map_err(io::Error::other)?)).await??;
+        timeout(io_timeout, self.stream.flush()).await??;
         Ok(self.correlation_id)
     }
 
@@ -95,8 +95,8 @@ impl Connection {
     /// Sends an inter-node request and returns the body of its response. If the call fails or is canceled, the
     /// connection must not be reused.
     pub(super) async fn send_peer_request(&mut self, request: &PeerRequest, io_timeout: Duration) -> io::Result<Bytes> {
-        with_timeout(io_timeout, self.stream.write_all(&request.encode())).await?;
-        with_timeout(io_timeout, self.stream.flush()).await?;
+        timeout(io_timeout, self.stream.write_all(&request.encode())).await??;
+        timeout(io_timeout, self.stream.flush()).await??;
         loop {
             match peer::take_response(&mut self.input).map_err(io::Error::other)? {
                 Some((_, body)) => return Ok(body),
@@ -106,13 +106,9 @@ impl Connection {
     }
 
     async fn read(&mut self, io_timeout: Duration) -> io::Result<()> {
-        match with_timeout(io_timeout, self.stream.read_buf(&mut self.input)).await? {
+        match timeout(io_timeout, self.stream.read_buf(&mut self.input)).await?? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             _ => Ok(()),
         }
     }
-}
-
-pub(super) async fn with_timeout<T>(limit: Duration, operation: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    timeout(limit, operation).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }

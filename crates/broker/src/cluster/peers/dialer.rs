@@ -15,8 +15,9 @@ use chronik_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use chronik_security::Principal;
 use chronik_security::sasl::ClientExchange;
 use chronik_tls::{Connector, TlsError, TlsServer};
+use tokio::time::timeout;
 
-use super::connection::{Connection, with_timeout};
+use super::connection::Connection;
 use super::resolver::Resolver;
 use crate::error::StartError;
 
@@ -50,7 +51,7 @@ impl Dialer {
         node_listener: &NodeListener,
     ) -> Result<Arc<Self>, StartError> {
         let listener = &node_listener.config;
-        let tls = connector(env, listener);
+        let tls = listener.tls.as_ref().map(|tls| TlsServer::load(tls, &*env.disk)?.node_connector()).transpose();
         let tls = tls.map_err(|source| StartError::Tls { listener: listener.name.clone(), source })?;
         let dialer = Dialer {
             env: env.clone(),
@@ -114,7 +115,7 @@ impl Dialer {
     /// TLS or SASL failures.
     pub(super) async fn connect(&self, address: &HostPort) -> io::Result<Box<dyn Stream>> {
         let stream = self.resolver.connect(address).await?;
-        with_timeout(HANDSHAKE_TIMEOUT, self.establish_session(stream, &address.host)).await
+        timeout(HANDSHAKE_TIMEOUT, self.establish_session(stream, &address.host)).await?
     }
 
     async fn establish_session(&self, stream: Box<dyn Stream>, host: &str) -> io::Result<Box<dyn Stream>> {
@@ -155,20 +156,4 @@ impl Dialer {
             }
         }
     }
-}
-
-/// Resolves the host and connects to the first of its addresses that accepts the connection.
-pub(crate) async fn connect_to_host(env: &Env, address: &HostPort) -> io::Result<Box<dyn Stream>> {
-    let mut last_error = io::Error::from(io::ErrorKind::AddrNotAvailable);
-    for address in env.net.resolve(&address.host, address.port).await? {
-        match env.net.connect(address).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) => last_error = error,
-        }
-    }
-    Err(last_error)
-}
-
-fn connector(env: &Env, listener: &Listener) -> Result<Option<Connector>, TlsError> {
-    listener.tls.as_ref().map(|tls| TlsServer::load(tls, &*env.disk)?.node_connector()).transpose()
 }

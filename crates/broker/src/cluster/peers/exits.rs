@@ -1,4 +1,4 @@
-//! Distinguishes a node whose process has exited from one that the network cuts off (decision 0067).
+//! Distinguishes a node whose process has exited from one that the network cuts off (`docs/decisions/failover.md`).
 //!
 //! When a process exits, the operating system closes both its port and the connections that it has opened. A firewall
 //! that rejects packets imitates only the first, so both are required.

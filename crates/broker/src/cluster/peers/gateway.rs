@@ -1,5 +1,5 @@
 //! The inter-node requests that the HTTP API needs: relaying a client's Kafka requests, and collecting activity reports
-//! (decision 0062). Both use connections of their own, so they never delay Raft or replication.
+//! (`docs/decisions/tools.md`). Both use connections of their own, so they never delay Raft or replication.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_env::net::{BoxFuture, Stream};
-use chronik_metadata::feature_level::Feature;
-use chronik_metadata_log::MetadataLog;
+use chronik_metadata_log::msgpack;
 use chronik_protocol::peer::{PeerRequest, PeerRequestType};
 use chronik_protocol::types::BrokerId;
 use serde::{Deserialize, Serialize};
@@ -33,17 +32,13 @@ pub(crate) struct RelayedClient {
     pub(crate) listener: String,
     /// The ID of the relaying broker.
     pub(crate) node: i32,
-    /// A random number, without which the relaying broker does not confirm the request (decision 0072).
+    /// A random number, without which the relaying broker does not confirm the request (`docs/decisions/security.md`).
     pub(crate) nonce: u64,
 }
 
 impl RelayedClient {
-    fn encode(&self) -> io::Result<Bytes> {
-        rmp_serde::to_vec_named(self).map(Bytes::from).map_err(io::Error::other)
-    }
-
     pub(crate) fn decode(payload: &[u8]) -> Option<Self> {
-        rmp_serde::from_slice(payload).ok()
+        msgpack::decode(payload).ok()
     }
 }
 
@@ -51,26 +46,16 @@ impl Peers {
     /// Opens a connection to `node` for Report requests. It uses the node's controller listener or, if there
     /// is none, its inter-broker listener.
     pub(crate) async fn connect_for_http(&self, node: BrokerId) -> io::Result<Connection> {
-        self.check_feature_level()?;
         match self.address_of(node).filter(|address| address.port != 0) {
             Some(address) => self.controller_dialer.connect(&address).await.map(Connection::new),
             None => self.connect(node).await,
         }
     }
 
-    fn check_feature_level(&self) -> io::Result<()> {
-        if !self.log.load_full().is_some_and(|log| log.image().supports(Feature::HttpApi)) {
-            let level = Feature::HttpApi.level();
-            return Err(io::Error::other(format!("the HTTP API reaches other nodes only from feature level {level}")));
-        }
-        Ok(())
-    }
-
     /// Opens a connection on which `node` serves Kafka requests as if `client` had sent them.
     pub(crate) async fn relay(&self, node: BrokerId, client: &RelayedClient) -> io::Result<Box<dyn Stream>> {
-        self.check_feature_level()?;
         let mut connection = self.connect(node).await?;
-        let payload = Arc::new(client.encode()?);
+        let payload = Arc::new(msgpack::encode(client));
         {
             let mut unconfirmed = self.unconfirmed_relays.lock();
             unconfirmed.retain(|sent| sent.strong_count() > 0);
@@ -134,7 +119,7 @@ mod tests {
             RelayedClient { principal: "User:a".to_owned(), peer, listener: "SSL".to_owned(), node: 1, nonce: 2 };
         let bytes = b"\x85\xa9principal\xa6User:a\xa4peer\x81\xa2V4\x92\x94\x0a\0\0\x01\x50\xa8listener\xa3SSL\
             \xa4node\x01\xa5nonce\x02";
-        assert_eq!(&client.encode().expect("the payload should encode")[..], bytes);
+        assert_eq!(&msgpack::encode(&client)[..], bytes);
         assert_eq!(RelayedClient::decode(bytes), Some(client));
         assert!((0..bytes.len()).all(|len| RelayedClient::decode(&bytes[..len]).is_none()));
     }

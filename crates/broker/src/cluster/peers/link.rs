@@ -80,8 +80,7 @@ impl Link {
     /// queued.
     pub fn send(&self, request: QueuedRequest) {
         if let Err(error) = self.0.try_send(request) {
-            let (mpsc::error::TrySendError::Full(request) | mpsc::error::TrySendError::Closed(request)) = error;
-            request.fail(SubmitError::NotController);
+            error.into_inner().fail(SubmitError::NotController);
         }
     }
 }

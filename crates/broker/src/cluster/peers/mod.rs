@@ -47,7 +47,6 @@ use polling::Polling;
 use crate::error::StartError;
 pub(crate) use connection::{Connection, FETCH_VERSION, NODE_CLIENT_ID};
 use dialer::Dialer;
-pub(crate) use dialer::connect_to_host;
 use exits::ExitEvidence;
 pub(crate) use exits::OpenConnection;
 pub(crate) use gateway::RelayedClient;
@@ -145,8 +144,6 @@ impl Peers {
             true => (controller_dialer.clone(), None),
             false => (Dialer::new(env, config, &resolver, brokers)?, Some(brokers.config.name.clone())),
         };
-        let log = ArcSwapOption::empty();
-        let controller = ArcSwapOption::empty();
         Ok(Arc::new_cyclic(|weak_self| Peers {
             env: env.clone(),
             resolver,
@@ -156,8 +153,8 @@ impl Peers {
             weak_self: weak_self.clone(),
             discovery_info: watch::Sender::new(None),
             stored_image: watch::Sender::new(None),
-            log,
-            controller,
+            log: ArcSwapOption::empty(),
+            controller: ArcSwapOption::empty(),
             incoming: Mutex::default(),
             links: Mutex::default(),
             latest_connections: Mutex::default(),
@@ -451,17 +448,14 @@ impl Peers {
 
     async fn discover_with(&self, addresses: &[HostPort], body: Bytes) -> Vec<(String, Option<DiscoveryInfo>)> {
         let send_to = |address: &HostPort| {
-            (
-                address.to_string(),
-                self.send_request(address.clone(), TrafficClass::Discovery, PeerRequestType::Discovery, body.clone()),
-            )
+            self.send_request(address.clone(), TrafficClass::Discovery, PeerRequestType::Discovery, body.clone())
         };
         let pending: Vec<_> = addresses.iter().map(send_to).collect();
         let mut responses = Vec::new();
-        for (address, response) in pending {
+        for (address, response) in addresses.iter().zip(pending) {
             let info = response.await.ok().and_then(Result::ok).and_then(|response| DiscoveryInfo::decode(&response));
             info.iter().for_each(|info| self.reported_addresses.lock().record(info));
-            responses.push((address, info));
+            responses.push((address.to_string(), info));
         }
         responses
     }
@@ -561,10 +555,7 @@ impl Forward for Peers {
         let response =
             self.address_of(to).map(|address| self.send_request(address, class, PeerRequestType::Controller, request));
         Box::pin(async move {
-            match response {
-                Some(response) => response.await.unwrap_or(Err(SubmitError::OutcomeUnknown)),
-                None => Err(SubmitError::NotController),
-            }
+            response.ok_or(SubmitError::NotController)?.await.unwrap_or(Err(SubmitError::OutcomeUnknown))
         })
     }
 }

@@ -1,8 +1,8 @@
-//! Delivers Raft messages to a member that the sender cannot connect to (decision 0039).
+//! Delivers Raft messages to a member that the sender cannot connect to (`docs/decisions/quorum.md`).
 //!
 //! A member that receives nothing from a leader sends Poll requests to the voters. A voter that has no connection to
 //! that member puts its messages into a mailbox, and returns them in the responses. A broker without a controller
-//! listener always polls (decision 0056).
+//! listener always polls (`docs/decisions/quorum.md`).
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;

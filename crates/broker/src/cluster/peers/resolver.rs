@@ -1,5 +1,5 @@
 //! Resolves the host names of other nodes and remembers the last result, so that slow or failing DNS does not delay
-//! reconnecting (decision 0039).
+//! reconnecting (`docs/decisions/quorum.md`).
 //!
 //! Lookups run in the background and are never canceled, so a result that arrives too late for one connection attempt
 //! serves the next.

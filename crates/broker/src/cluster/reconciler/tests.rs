@@ -52,7 +52,7 @@ fn leader_epoch_bump_applies_to_open_log() {
         let pending_fetch = TestBroker::send_request(address, fetch, 12);
         tokio::pin!(pending_fetch);
         // The loop polls the fetch until it is waiting on the partition.
-        while !partition.has_waiters() {
+        while !partition.published().watches().has_fetches() {
             assert!(
                 tokio::time::timeout(Duration::from_millis(1), &mut pending_fetch).await.is_err(),
                 "the fetch must wait because the partition is empty"
@@ -61,7 +61,12 @@ fn leader_epoch_bump_applies_to_open_log() {
         let partitions = vec![(partition.key.topic_id, PartitionId(0))];
         let request = RaiseLeaderEpochs {
             broker_id: BrokerId(LOCAL_BROKER),
-            broker_epoch: None,
+            broker_epoch: api
+                .controller
+                .image()
+                .broker(BrokerId(LOCAL_BROKER))
+                .expect("the broker is registered")
+                .epoch,
             partitions,
             above_epoch: LeaderEpoch(6),
             lossy_partitions: Vec::new(),
@@ -89,7 +94,8 @@ fn idle_stages_and_waiting_requests_keep_no_overwritten_group_alive() {
     running.run(async move {
         let store = async |generation: i32| {
             let group = GroupRecord { group_id: "g".to_owned(), generation, ..GroupRecord::default() };
-            assert_eq!(api.controller.store_group(StoreGroup { group, reason: String::new() }).await, Ok(Ok(())));
+            let store = chronik_metadata::Request::StoreGroup(StoreGroup { group, reason: String::new() });
+            assert_eq!(api.controller.submit(store).await, Ok(chronik_metadata::Response::GroupWrite(Ok(()))));
         };
         store(1).await;
         let first = api.controller.image().group("g").and_then(|group| group.generation.as_ref()).map(Arc::downgrade);

@@ -1,4 +1,4 @@
-//! Finds the leaders that this broker cannot connect to, which its heartbeats report (decision 0067).
+//! Finds the leaders that this broker cannot connect to, which its heartbeats report (`docs/decisions/failover.md`).
 //!
 //! A failed fetch only starts a probe, because a fetch also fails if a busy leader is slow to read its logs. The probe
 //! outlives the fetcher, so that a broker does not get its leaderships back until it is reachable. Each broker is

@@ -16,7 +16,7 @@ use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::messages::FetchRequest;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use chronik_protocol::types::{BrokerId, DEBUGGING_CONSUMER, LeaderEpoch, Offset, PartitionKey};
-use chronik_replication::{RepairFailure, RepairVerdict};
+use chronik_replication::{Consequence, RepairFailure, RepairVerdict};
 use chronik_storage::CorruptRange;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -92,14 +92,16 @@ impl ReplicaRepairer {
         let PartitionKey { topic_id, index } = partition.key;
         let Some(metadata) = image.partition(topic_id, index) else { return };
         // The only replica has no source. It still needs a verdict if the other replicas were removed during a repair.
-        if metadata.replicas().len() == 1 && !partition.awaits_repair() {
+        if metadata.replicas().len() == 1
+            && !partition.unlocked().await.health_at(Offset(0)).requires(Consequence::SeekVerdict)
+        {
             return;
         }
         let mut previous_ranges = Vec::new();
         loop {
             // If only part of a corrupt range is repaired, the rest is reported as a new, shorter range, so the loop
             // continues until a pass makes no progress.
-            let ranges = partition.ranges_to_repair();
+            let ranges = partition.unlocked().await.ranges_to_repair();
             if ranges == previous_ranges {
                 return;
             }
@@ -133,7 +135,7 @@ impl ReplicaRepairer {
         let mut sources: Vec<_> = metadata.replicas().iter().copied().filter(|id| *id != node_id).collect();
         sources.retain(|_| !is_injected(Fault::RepairSkipsReplicas));
         sources.sort_by_key(|id| (*id != metadata.leader, !metadata.isr().contains(id)));
-        let (fetch_offset, _) = partition.repair_fetch_position(&range);
+        let (fetch_offset, _) = partition.unlocked().await.repair_fetch_position(&range);
         let mut failures = Vec::new();
         for source in sources {
             match self.repair_from(source, partition, range).await {
@@ -141,7 +143,7 @@ impl ReplicaRepairer {
                     let is_remainder = |remaining: &CorruptRange| {
                         (remaining.segment, remaining.to_offset) == (range.segment, range.to_offset)
                     };
-                    if !partition.ranges_to_repair().iter().any(is_remainder) {
+                    if !partition.unlocked().await.ranges_to_repair().iter().any(is_remainder) {
                         info!(
                             topic = %partition.topic, partition = %partition.key.index, file = range.file_name(),
                             %from_offset, to_offset = %range.to_offset, broker = %source,
@@ -160,7 +162,7 @@ impl ReplicaRepairer {
         if may_be_deleted && !self.confirm_not_deleted(partition.key, fetch_offset).await {
             return;
         }
-        let is_current = partition.repair_fetch_position(&range).0 == fetch_offset;
+        let is_current = partition.unlocked().await.repair_fetch_position(&range).0 == fetch_offset;
         if is_current && let Some(verdict) = RepairVerdict::of(&failures) {
             partition.mark_unrepairable(range, verdict);
         }
@@ -175,10 +177,11 @@ impl ReplicaRepairer {
         // The other replica returns its first batch in full even if the batch exceeds this size limit.
         let size = if range.is_missing() { MAX_FETCH_BYTES as u64 } else { range.to_position - range.from_position };
         let max_bytes = size.min(MAX_FETCH_BYTES as u64) as i32;
-        let batches = self.fetch(source, partition.key, partition.repair_fetch_position(&range), max_bytes).await?;
+        let position = partition.unlocked().await.repair_fetch_position(&range);
+        let batches = self.fetch(source, partition.key, position, max_bytes).await?;
         let missing = batch_headers(&batches).take_while(|header| header.last_offset() < range.to_offset);
         let bytes = missing.filter_map(|header| header.size()).sum::<usize>().min(batches.len());
-        if !range.is_missing() && partition.may_be_compacted() {
+        if !range.is_missing() && partition.unlocked().await.may_be_compacted() {
             let mut fetched = batches.to_vec();
             let end = batch_headers(&batches).last().map_or(range.to_offset, |last| last.next_offset());
             if end < range.to_offset {
@@ -205,7 +208,10 @@ impl ReplicaRepairer {
         batches: Bytes,
     ) -> Result<(), RepairFailure> {
         let local = partition.clone();
-        let recognize = move || batches.slice(..local.recognized_bytes(&range, &batches));
+        let recognize = move || {
+            let bytes = local.with_log(|log| if log.is_open() { log.recognized_bytes(&range, &batches) } else { 0 });
+            batches.slice(..bytes)
+        };
         match blocking_on(&*self.env.tasks, Pool::Background, recognize).await {
             Some(recognized) if recognized.is_empty() => Err(RepairFailure::Corrupt),
             Some(recognized) => self.write(partition, range, recognized).await,
@@ -274,7 +280,7 @@ impl ReplicaRepairer {
     /// Truncates a follower's log at a range that cannot be repaired in place, once the leader has returned the intact
     /// records that follow that range. The local copy could otherwise be the last one.
     async fn maybe_rebuild(&self, partition: &Arc<Partition>, confirmations: &mut Confirmations) {
-        let Some(from) = partition.rebuild_offset() else { return };
+        let Some(from) = partition.unlocked().await.rebuild_offset() else { return };
         let node_id = self.settings.node_id();
         let key = partition.key;
         let has_other_leader = |metadata: &PartitionMetadata| metadata.leader >= 0 && metadata.leader != node_id;
@@ -300,7 +306,7 @@ impl ReplicaRepairer {
     /// all of them are confirmed. If the leader's copy is corrupt, the read makes the leader repair it.
     async fn confirm_records(&self, partition: &Partition, leader: BrokerId, next: &mut Offset) -> bool {
         for _ in 0..MAX_CONFIRMING_FETCHES {
-            let Some(from) = partition.next_intact_offset(*next) else { return true };
+            let Some(from) = partition.unlocked().await.next_intact_offset(*next) else { return true };
             match self.fetch(leader, partition.key, (from, LeaderEpoch::UNKNOWN), MAX_FETCH_BYTES as i32).await {
                 Ok(batches) => *next = batch_headers(&batches).last().map_or(from, |last| last.next_offset()),
                 // The leader's log ends here, unless it starts at a higher offset that this broker does not know yet.

@@ -11,7 +11,7 @@ use chronik_config::{BrokerConfig, ConfigError, Settings, check_dynamic_path};
 use chronik_env::fs::Disk;
 use chronik_metadata::Image;
 use chronik_metadata::image::Configs;
-use chronik_metadata::request::{Limits, TopicDefaults};
+use chronik_metadata::request::TopicDefaults;
 use chronik_protocol::types::BrokerId;
 use tracing::warn;
 
@@ -150,11 +150,6 @@ impl LiveSettings {
     }
 }
 
-/// Returns the size limits of the cluster metadata.
-pub(crate) fn metadata_limits() -> Limits {
-    Limits::default()
-}
-
-fn pairs(configs: &Configs) -> impl Iterator<Item = (&str, &str)> {
+pub(crate) fn pairs(configs: &Configs) -> impl Iterator<Item = (&str, &str)> {
     configs.iter().map(|(key, value)| (key.as_str(), value.as_str()))
 }

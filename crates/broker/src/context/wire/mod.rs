@@ -1,8 +1,6 @@
 //! Helpers that build and read parts of Kafka protocol messages.
 
-pub(crate) mod elections;
 pub(crate) mod resource_type;
-pub(crate) mod tokens;
 
 use chronik_protocol::{MAX_STRING_BYTES, StrBytes};
 

@@ -81,7 +81,8 @@ impl History {
         let sample = |snapshot: &LagSnapshot| {
             let absent = if snapshot.is_complete { LagAmount::ZERO } else { LagAmount::UNKNOWN };
             let found = snapshot.groups.iter().find(|lag| lag.group == group);
-            let (lag, position) = (found.map_or(absent, GroupLag::amount), found.and_then(|lag| lag.position));
+            let lag = found.map_or(absent, GroupLag::amount);
+            let position = found.and_then(|lag| lag.position);
             LagSample { time_ms: snapshot.time_ms, lag, position }
         };
         self.lag.iter().map(sample).collect()

@@ -1,5 +1,5 @@
 //! Samples this node's traffic and consumer lag, and builds the activity reports from which the HTTP API of any node
-//! shows the whole cluster (decision 0062).
+//! shows the whole cluster (`docs/decisions/tools.md`).
 
 mod history;
 mod report;
@@ -47,9 +47,10 @@ pub(super) struct Activity {
 
 impl Activity {
     /// Starts to take samples, and to answer the Report requests of other nodes.
-    pub(super) fn start(network: &Network, broker: Arc<MonitoredBroker>) -> Arc<Self> {
+    pub(super) fn start(broker: Arc<MonitoredBroker>) -> Arc<Self> {
         let (history, disk_bytes, job_lock) = Default::default();
         let activity = Arc::new(Activity { broker, history, disk_bytes, job_lock });
+        let network = &activity.broker.network;
         let weak = Arc::downgrade(&activity);
         network.peers.set_reporter(Box::new(move |payload| {
             let activity = weak.upgrade();
@@ -164,7 +165,7 @@ impl Activity {
     fn status(&self, image: &Image) -> NodeStatus {
         let broker = &self.broker;
         let config = broker.settings.config();
-        let certificates = broker.tls.certificates(&config);
+        let certificates = broker.network.tls.certificates(&config);
         let own = certificates.iter().filter(|(_, certificate)| certificate.store == "keystore");
         NodeStatus {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -172,7 +173,7 @@ impl Activity {
             has_slow_disk: broker.dir.health().is_slow(),
             disk_bytes: *self.disk_bytes.lock(),
             memory_bytes: broker.env.tasks.usage().map(|usage| usage.resident_bytes),
-            connections: broker.connections.total(),
+            connections: broker.network.connections.total(),
             certificate_expiry_ms: own.map(|(_, certificate)| certificate.not_after_s.saturating_mul(1_000)).min(),
             applied_offset: image.offset().0,
             image_hash: image.fingerprint().hash,
@@ -191,7 +192,7 @@ impl Activity {
 
     /// Samples the counters, which never waits for the disk.
     async fn sample_traffic(self: Arc<Self>) {
-        let MonitoredBroker { env, metrics, partitions, .. } = &*self.broker;
+        let Network { env, metrics, .. } = &*self.broker.network;
         let mut rates = RateSampler::default();
         let mut latencies = HistogramWindow::default();
         let mut previous_ms = env.clock.monotonic_ms();
@@ -200,7 +201,7 @@ impl Activity {
             let now_ms = env.clock.monotonic_ms();
             let elapsed = Duration::from_millis(now_ms - std::mem::replace(&mut previous_ms, now_ms));
             rates.update([&metrics.records_in, &metrics.bytes_in, &metrics.bytes_out], elapsed);
-            partitions.metrics().sample_rates(elapsed);
+            self.broker.partitions.metrics().sample_rates(elapsed);
             let produce_ms =
                 metrics.api(ProduceRequest::KEY).and_then(|api| latencies.advance(&api.duration, [0.5, 0.99]));
             self.history.lock().add_traffic(TrafficSample { time_ms, rates: rates.per_second.into(), produce_ms });
@@ -258,7 +259,7 @@ struct Scan<'a> {
 
 impl<'a> Scan<'a> {
     fn new(broker: &'a MonitoredBroker, image: &'a Image, lookup: Lookup, budget_ms: u64) -> Self {
-        let reports_as_leader = lag::reports_as_leader(broker.state.get().session);
+        let reports_as_leader = lag::reports_as_leader(broker.network.state.get().session);
         let budget_ms = Cell::new(budget_ms);
         Scan { broker, image, node_id: broker.settings.node_id(), reports_as_leader, lookup, budget_ms }
     }

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use chronik_metadata::Image;
+use chronik_metadata_log::msgpack;
 use chronik_protocol::types::{BrokerId, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +31,6 @@ pub enum ReportQuery {
 
 /// The response to a [`ReportQuery`]. The parts that were not requested are empty.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Report {
     /// The `partitions_version` of the metadata image from which the report was built.
     pub partitions_version: i64,
@@ -54,7 +54,6 @@ pub struct Report {
 
 /// The state of one node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct NodeStatus {
     /// The version of Chronik.
     pub version: String,
@@ -204,12 +203,12 @@ impl ReportQuery {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        encode(self)
+        msgpack::encode(self)
     }
 
     /// Decodes the payload of a Report request. Returns `None` if it is invalid.
     pub fn decode(payload: &[u8]) -> Option<Self> {
-        (payload.len() <= MAX_QUERY_BYTES).then(|| rmp_serde::from_slice(payload).ok())?
+        (payload.len() <= MAX_QUERY_BYTES).then(|| msgpack::decode(payload).ok())?
     }
 }
 
@@ -220,12 +219,12 @@ impl Report {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        encode(self)
+        msgpack::encode(self)
     }
 
     /// Decodes the response to a Report request. Returns `None` if it is invalid.
     pub fn decode(payload: &[u8]) -> Option<Self> {
-        rmp_serde::from_slice(payload).ok()
+        msgpack::decode(payload).ok()
     }
 }
 
@@ -240,10 +239,6 @@ pub(super) fn leadership(image: &Image, node: BrokerId) -> u64 {
         }
     }
     digest
-}
-
-fn encode(value: &impl Serialize) -> Bytes {
-    rmp_serde::to_vec_named(value).expect("reports contain only types that MessagePack can represent").into()
 }
 
 #[cfg(test)]

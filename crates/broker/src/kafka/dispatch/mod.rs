@@ -28,7 +28,7 @@ use crate::access::audit::Audit;
 use crate::access::authorization::Access;
 use crate::context::origin::Origin;
 use crate::kafka::handlers::definition::{Handler, Outcome, Output, Reads, authorize, policy};
-use crate::kafka::handlers::{Meter, RequestContext, Throttled, Timed, admin, cluster, data, group};
+use crate::kafka::handlers::{Meter, RequestContext, Throttled, admin, cluster, data, group};
 use crate::limits::offload::offload_if_many;
 use crate::limits::quotas::ClientQuotas;
 use crate::metrics::Metrics;
@@ -184,7 +184,7 @@ impl Api {
         };
         match meter {
             None => Box::pin(work),
-            Some(meter) => Box::pin(Timed { meter, work: Box::pin(work) }),
+            Some(meter) => meter.timed(Box::pin(work)),
         }
     }
 

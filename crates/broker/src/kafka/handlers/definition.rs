@@ -1,4 +1,4 @@
-//! The definition of an API: everything that the dispatcher needs to know about it (decision 0053).
+//! The definition of an API: everything that the dispatcher needs to know about it (`docs/decisions/protocol.md`).
 
 use std::borrow::BorrowMut;
 use std::collections::VecDeque;
@@ -185,10 +185,7 @@ pub(crate) fn authorize<R: Handler>(
         Some(access) => R::GUARD(request, access).map_err(|response| response.finish(None))?,
         None => Allowed::whole(request),
     };
-    // The constant condition avoids compiling `attach` for the APIs that are not audited.
-    if const { R::AUDIT.is_some() }
-        && let Some(audit) = R::AUDIT
-    {
+    if let Some(audit) = R::AUDIT {
         let changes = match access {
             Some(access) => audit.track(&allowed.request, access).map_err(Outcome::Close)?,
             None => audit.track_unlimited(&allowed.request, &unconditional()),

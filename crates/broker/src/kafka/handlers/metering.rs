@@ -1,12 +1,11 @@
 //! Charges requests to client quotas and computes the resulting throttle time.
 
-use std::future::Future;
-use std::pin::Pin;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::task::{Context, Poll};
 
 use chronik_env::clock::Clock;
+use chronik_env::net::BoxFuture;
 use chronik_metadata::image::Quotas;
 use chronik_protocol::messages::*;
 use chronik_protocol::request::Request;
@@ -78,6 +77,16 @@ impl Meter {
         }
     }
 
+    /// Runs `work` and measures the time spent polling it.
+    pub(crate) fn timed<T: 'static>(self: Arc<Self>, mut work: BoxFuture<'static, T>) -> BoxFuture<'static, T> {
+        Box::pin(poll_fn(move |cx| {
+            self.poll_start_ns.store(self.now(), Ordering::Relaxed);
+            let result = work.as_mut().poll(cx);
+            self.spent_ns.store(self.spent(), Ordering::Relaxed);
+            result
+        }))
+    }
+
     pub(crate) fn throttle_ms(&self) -> i64 {
         self.throttle_ms.load(Ordering::Relaxed)
     }
@@ -96,23 +105,6 @@ impl Meter {
 
     fn wait_at_least(&self, throttle_ms: i64) {
         self.throttle_ms.fetch_max(throttle_ms, Ordering::Relaxed);
-    }
-}
-
-/// A future wrapper that measures the time spent polling the inner future.
-pub(crate) struct Timed<F> {
-    pub(crate) meter: Arc<Meter>,
-    pub(crate) work: Pin<Box<F>>,
-}
-
-impl<F: Future> Future for Timed<F> {
-    type Output = F::Output;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        self.meter.poll_start_ns.store(self.meter.now(), Ordering::Relaxed);
-        let result = self.work.as_mut().poll(cx);
-        self.meter.spent_ns.store(self.meter.spent(), Ordering::Relaxed);
-        result
     }
 }
 
@@ -159,13 +151,8 @@ impl<B> RequestContext<'_, B> {
         let spent = meter.spent();
         let uncharged = spent - meter.charged_ns.swap(spent, Ordering::Relaxed);
         let percent = uncharged as f64 * PERCENT_PER_NANOSECOND;
-        meter.wait_at_least(meter.usage.charge(
-            &meter.quotas,
-            QuotaType::Request,
-            self.client(),
-            meter.now_ms(),
-            percent,
-        ));
+        let throttle_ms = meter.usage.charge(&meter.quotas, QuotaType::Request, self.client(), meter.now_ms(), percent);
+        meter.wait_at_least(throttle_ms);
         i32::try_from(meter.throttle_ms()).unwrap_or(i32::MAX)
     }
 }

@@ -19,13 +19,12 @@ mod operations;
 mod prelude;
 mod transaction;
 
-use chronik_metadata::request::{NewTopic, TopicDefaults};
+use chronik_metadata::request::{Limits, NewTopic, TopicDefaults};
 use chronik_protocol::StrBytes;
 use chronik_protocol::messages::TopicName as WireTopicName;
 
 pub(crate) use self::context::RequestContext;
-pub(crate) use self::metering::{Meter, Throttled, Timed};
-use crate::context::settings::metadata_limits;
+pub(crate) use self::metering::{Meter, Throttled};
 use crate::context::wire::text;
 
 /// The message that Apache Kafka sends with `THROTTLING_QUOTA_EXCEEDED`.
@@ -52,5 +51,5 @@ fn charge_topic_creation<B>(
         count if count < 0 => defaults.num_partitions.max(0) as usize,
         count => count as usize,
     };
-    partitions > metadata_limits().max_new_partitions as usize || cx.charge_mutation(partitions, strict)
+    partitions > Limits::default().max_new_partitions as usize || cx.charge_mutation(partitions, strict)
 }

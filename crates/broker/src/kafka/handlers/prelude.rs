@@ -1,7 +1,8 @@
-//! The names that [`define_api!`], a guard and an audit description use.
+//! The names that [`define_api!`], a handler, a guard and an audit description use.
 
 pub(super) use std::sync::Arc;
 
+pub(super) use chronik_protocol::error::ErrorCode;
 pub(super) use chronik_protocol::request::Request;
 pub(super) use chronik_security::acl::{Operation, ResourceType};
 pub(super) use serde_json::{Value, json};
@@ -11,3 +12,4 @@ pub(super) use super::cost;
 pub(super) use super::definition::*;
 pub(super) use crate::access::authorization::Access;
 pub(super) use crate::access::authorization::guards::*;
+pub(super) use crate::context::wire::text;

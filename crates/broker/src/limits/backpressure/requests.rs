@@ -1,4 +1,4 @@
-//! The broker-wide limit on buffered request bytes (`queued.max.request.bytes`, decision 0071).
+//! The broker-wide limit on buffered request bytes (`queued.max.request.bytes`, `docs/decisions/limits.md`).
 //!
 //! Below the limit, connections read freely. At the limit, a connection takes a [`Turn`] for each request. Turns are
 //! granted in order from a reserve of a quarter of the limit, so one slow client does not hold up the others. Partly

@@ -22,6 +22,7 @@ const MIN_FETCH_BUDGET: usize = 256 * 1024;
 /// The size up to which a response, such as that of a heartbeat, is no reason to close other connections.
 const SMALL_RESPONSE_BYTES: usize = 4096;
 
+#[derive(Default)]
 pub(crate) struct ResponseMemory {
     soft_limit_bytes: usize,
     hard_limit_bytes: usize,
@@ -41,10 +42,7 @@ impl ResponseMemory {
         ResponseMemory {
             soft_limit_bytes: SOFT_LIMIT_BYTES.min(memory_limit / 8),
             hard_limit_bytes: HARD_LIMIT_BYTES.min(memory_limit / 4),
-            bytes: AtomicUsize::new(0),
-            last_demand: Mutex::new(None),
-            zero_copy_disabled: AtomicBool::new(false),
-            closed_connections: Counter::default(),
+            ..ResponseMemory::default()
         }
     }
 

@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 
 use self::bucket::TokenBucket;
 use self::rate::{Rate, WindowConfig};
-use self::resolve::ResolvedQuota;
 
 /// The resource that a client quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -61,14 +60,12 @@ enum QuotaKey {
     AllAddresses { listener: Option<usize> },
 }
 
+#[derive(Default)]
 struct UsageCounter {
-    meter: Meter,
+    rate: Rate,
+    /// Replaces `rate` for the controller mutation quota.
+    bucket: Option<TokenBucket>,
     last_used_ms: i64,
-}
-
-enum Meter {
-    Rate(Rate),
-    Bucket(TokenBucket),
 }
 
 pub(crate) struct ClientQuotas {
@@ -84,16 +81,16 @@ struct UsageCounters {
 }
 
 impl UsageCounters {
-    /// Returns the usage meter for `key`, creating it with `new` if necessary. If there are many meters, also
+    /// Returns the usage counter for `key`, creating it if necessary. If there are many counters, also
     /// periodically removes those that have been unused for `idle_ms`.
-    fn get_or_insert(&mut self, key: QuotaKey, now_ms: i64, idle_ms: i64, new: impl FnOnce() -> Meter) -> &mut Meter {
+    fn get_or_insert(&mut self, key: QuotaKey, now_ms: i64, idle_ms: i64) -> &mut UsageCounter {
         if self.by_key.len() >= EVICTION_THRESHOLD && now_ms - self.last_eviction_ms >= idle_ms {
             self.by_key.retain(|_, counter| now_ms - counter.last_used_ms < idle_ms);
             self.last_eviction_ms = now_ms;
         }
-        let counter = self.by_key.entry(key).or_insert_with(|| UsageCounter { meter: new(), last_used_ms: now_ms });
+        let counter = self.by_key.entry(key).or_default();
         counter.last_used_ms = now_ms;
-        &mut counter.meter
+        counter
     }
 }
 
@@ -117,12 +114,10 @@ impl ClientQuotas {
         now_ms: i64,
         amount: f64,
     ) -> i64 {
-        let Some(applicable) = resolve::client_quota(quotas, quota_type.key(), client.user, client.client_id) else {
-            return 0;
-        };
-        let throttle_ms = self.with_rate(quota_key(quota_type, client, &applicable), now_ms, |rate| {
+        let Some((key, quota)) = client_quota(quotas, quota_type, client) else { return 0 };
+        let throttle_ms = self.with_rate(key, now_ms, |rate| {
             rate.record(self.windows, now_ms, amount);
-            rate.throttle_ms(self.windows, now_ms, applicable.quota)
+            rate.throttle_ms(self.windows, now_ms, quota)
         });
         match quota_type {
             QuotaType::Request => throttle_ms.min(MAX_REQUEST_THROTTLE_WINDOWS * self.windows.size_ms),
@@ -139,10 +134,8 @@ impl ClientQuotas {
         now_ms: i64,
         amount: f64,
     ) {
-        if let Some(applicable) = resolve::client_quota(quotas, quota_type.key(), client.user, client.client_id) {
-            self.with_rate(quota_key(quota_type, client, &applicable), now_ms, |rate| {
-                rate.record(self.windows, now_ms, -amount)
-            });
+        if let Some((key, _)) = client_quota(quotas, quota_type, client) {
+            self.with_rate(key, now_ms, |rate| rate.record(self.windows, now_ms, -amount));
         }
     }
 
@@ -168,17 +161,11 @@ impl ClientQuotas {
         partitions: usize,
         strict: bool,
     ) -> Result<i64, i64> {
-        let quota_type = QuotaType::ControllerMutation;
-        let Some(ResolvedQuota { quota, by_user, by_client }) =
-            resolve::client_quota(quotas, quota_type.key(), client.user, client.client_id)
-        else {
-            return Ok(0);
-        };
+        let Some((key, quota)) = client_quota(quotas, QuotaType::ControllerMutation, client) else { return Ok(0) };
         let burst = quota * self.mutation_windows.count as f64 * self.mutation_windows.size_ms as f64 / 1e3;
-        let key = quota_key(quota_type, client, &ResolvedQuota { quota, by_user, by_client });
         let mut counters = self.counters.lock();
-        let new = || Meter::Bucket(TokenBucket::full(now_ms, burst));
-        let Meter::Bucket(bucket) = counters.get_or_insert(key, now_ms, self.idle_ms(), new) else { return Ok(0) };
+        let counter = counters.get_or_insert(key, now_ms, self.idle_ms());
+        let bucket = counter.bucket.get_or_insert_with(|| TokenBucket::full(now_ms, burst));
         let wait_ms = bucket.wait_ms(now_ms, quota, burst);
         if strict && wait_ms > 0 {
             return Err(wait_ms);
@@ -215,31 +202,21 @@ impl ClientQuotas {
 
     /// Returns the idle time in milliseconds after which all of a client's recorded usage has left the quota windows.
     fn idle_ms(&self) -> i64 {
-        [self.windows, self.mutation_windows]
-            .map(|windows| windows.size_ms * windows.count as i64)
-            .into_iter()
-            .max()
-            .unwrap_or(0)
+        let total_ms = |windows: WindowConfig| windows.size_ms * windows.count as i64;
+        total_ms(self.windows).max(total_ms(self.mutation_windows))
     }
 
-    fn with_rate<T>(&self, key: QuotaKey, now_ms: i64, work: impl FnOnce(&mut Rate) -> T) -> T
-    where
-        T: Default,
-    {
-        let mut counters = self.counters.lock();
-        match counters.get_or_insert(key, now_ms, self.idle_ms(), || Meter::Rate(Rate::default())) {
-            Meter::Rate(rate) => work(rate),
-            Meter::Bucket(_) => T::default(),
-        }
+    fn with_rate<T>(&self, key: QuotaKey, now_ms: i64, work: impl FnOnce(&mut Rate) -> T) -> T {
+        work(&mut self.counters.lock().get_or_insert(key, now_ms, self.idle_ms()).rate)
     }
 }
 
-fn quota_key(quota_type: QuotaType, client: QuotaClient<'_>, applicable: &ResolvedQuota) -> QuotaKey {
-    QuotaKey::Clients {
-        quota_type,
-        user: applicable.by_user.then(|| client.user.to_owned()),
-        client_id: applicable.by_client.then(|| client.client_id.to_owned()),
-    }
+/// Returns the key of the client's usage counter and its quota, or `None` if it has no quota of this type.
+fn client_quota(quotas: &Quotas, quota_type: QuotaType, client: QuotaClient<'_>) -> Option<(QuotaKey, f64)> {
+    let applicable = resolve::client_quota(quotas, quota_type.key(), client.user, client.client_id)?;
+    let user = applicable.by_user.then(|| client.user.to_owned());
+    let client_id = applicable.by_client.then(|| client.client_id.to_owned());
+    Some((QuotaKey::Clients { quota_type, user, client_id }, applicable.quota))
 }
 
 #[cfg(test)]

@@ -21,7 +21,8 @@ type EntityPart<'a> = Option<Option<&'a str>>;
 /// precedence over client ID quotas. For each of the two, a named entity comes first, then the default entity, then an
 /// entity without that component.
 pub(crate) fn client_quota(quotas: &Quotas, key: &str, user: &str, client_id: &str) -> Option<ResolvedQuota> {
-    let (named_user, named_client): (EntityPart<'_>, EntityPart<'_>) = (Some(Some(user)), Some(Some(client_id)));
+    let named_user: EntityPart<'_> = Some(Some(user));
+    let named_client: EntityPart<'_> = Some(Some(client_id));
     let default_user = Some(None);
     let default_client = Some(None);
     let order = [

@@ -20,8 +20,6 @@ use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use hyper_util::rt::TokioIo;
 use iri_string::types::{UriAbsoluteStr, UriReferenceStr};
 
-use crate::cluster::peers::connect_to_host;
-
 /// The maximum size of a document.
 pub(super) const MAX_BYTES: usize = 1 << 20;
 /// The default of Java's `http.maxRedirects`.
@@ -177,6 +175,18 @@ fn proxies(variable: impl Fn(&str) -> Option<String>) -> Proxies {
     let patterns = property("http.nonProxyHosts").unwrap_or_default().split('|');
     let prefixes = patterns.filter_map(|pattern| pattern.strip_suffix('*'));
     Proxies { matcher, direct_prefixes: prefixes.map(str::to_ascii_lowercase).collect() }
+}
+
+/// Resolves the host and connects to the first of its addresses that accepts the connection.
+async fn connect_to_host(env: &Env, address: &HostPort) -> io::Result<Box<dyn Stream>> {
+    let mut last_error = io::Error::from(io::ErrorKind::AddrNotAvailable);
+    for address in env.net.resolve(&address.host, address.port).await? {
+        match env.net.connect(address).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
 }
 
 fn with_credentials(request: Builder, proxy: &Intercept) -> Builder {

@@ -1,4 +1,4 @@
-//! Slows password guessing without refusing a correct password (decision 0072).
+//! Slows password guessing without refusing a correct password (`docs/decisions/limits.md`).
 //!
 //! An IP address may fail 1,000 times, and then 100 times per second. Beyond that, all of its attempts wait before
 //! they are checked, so the delay reveals nothing about a password. Only a failure delays the next attempt.

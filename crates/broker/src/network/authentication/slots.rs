@@ -1,5 +1,5 @@
 //! Bounds the memory of unauthenticated connections. A connection needs a slot from its first byte until it has
-//! authenticated, and waits without any buffers if none is free (decision 0072).
+//! authenticated, and waits without any buffers if none is free (`docs/decisions/limits.md`).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

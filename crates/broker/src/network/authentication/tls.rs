@@ -91,22 +91,17 @@ pub(crate) fn spawn_certificate_reloader(network: &Arc<Network>) {
     if network.tls.is_empty() {
         return;
     }
-    let tasks = network.env.tasks.clone();
-    let network = network.clone();
-    tasks.spawn_control(Box::pin(async move {
-        let mut stop = network.stop.clone();
+    let shared = network.clone();
+    let work = async move {
         let mut warnings = ExpiryWarnings::default();
         loop {
-            warnings.log_due(network.tls.certificates(&network.settings.config()), network.env.clock.wall_ms() / 1_000);
-            tokio::select! {
-                biased;
-                () = stop.wait() => return,
-                () = sleep(RELOAD_INTERVAL) => {}
-            }
-            let shared = network.clone();
-            blocking(&*network.env.tasks, move || shared.tls.reload(&shared.settings.config())).await;
+            warnings.log_due(shared.tls.certificates(&shared.settings.config()), shared.env.clock.wall_ms() / 1_000);
+            sleep(RELOAD_INTERVAL).await;
+            let network = shared.clone();
+            blocking(&*shared.env.tasks, move || network.tls.reload(&network.settings.config())).await;
         }
-    }));
+    };
+    network.stop.spawn(&*network.env.tasks, Box::pin(work));
 }
 
 /// Performs the TLS handshake if the listener uses TLS, and returns the stream and the client's certificate chain.

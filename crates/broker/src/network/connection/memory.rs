@@ -1,5 +1,5 @@
 //! What a connection charges to the request memory, when it may read, and when it is closed to free memory
-//! (decision 0071).
+//! (`docs/decisions/limits.md`).
 
 use std::task::Context;
 use std::time::Duration;

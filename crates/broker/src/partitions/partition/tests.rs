@@ -1,7 +1,7 @@
 //! Unit tests of a single partition: acknowledgments across flush mode changes, fetch notifications, role changes,
 //! truncation and repair. Each test controls when fsyncs run.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 
 use chronik_config::Settings;
@@ -21,18 +21,19 @@ use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 use chronik_protocol::validate::ValidatedBatch;
-use chronik_replication::{Acks, EpochEnd, FetchReply, LeaderOffsets, RepairVerdict};
+use chronik_replication::{Acks, Consequence, EpochEnd, FetchReply, LeaderOffsets, RepairVerdict};
 use chronik_storage::{CheckpointedOffsets, FileCache, LastShutdown, ReplicaOptions};
+use parking_lot::Mutex;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use super::append::Appended;
 use super::*;
-use crate::log_dir::Checkpoints;
+use crate::log_dir::{Checkpoints, DataDir};
 use crate::partitions::purgatory::Waiter;
 
+mod append;
 mod compacted_segments;
 mod transactions;
-mod upgrades;
 
 const DIR: &str = "/data";
 
@@ -104,7 +105,7 @@ impl Fixture {
             metadata: &metadata,
             high_watermark: Offset(0),
         };
-        let partition = Partition::new(params, BrokerId(1), 0, checkpoints, GroupCommit::new(dir, Arc::default()));
+        let partition = Partition::new(params, BrokerId(1), 0, Arc::new(LogDir::new(dir, checkpoints, files)));
         Fixture { partition: Arc::new(partition), syncs, disk }
     }
 
@@ -131,7 +132,7 @@ impl Fixture {
             metadata,
             high_watermark: Offset(3),
         };
-        let partition = Partition::new(params, BrokerId(1), 0, old.checkpoints.clone(), old.group_commit.clone());
+        let partition = Partition::new(params, BrokerId(1), 0, old.log_dir.clone());
         Fixture { partition: Arc::new(partition), syncs, disk }
     }
 
@@ -164,18 +165,22 @@ impl Fixture {
         let bytes = builder.build().expect("the batch builds");
         let header = BatchHeader::parse(&bytes).expect("the batch header parses");
         let batch = ValidatedBatch { header, body: bytes.slice(HEADER_LEN..), log_append_time_ms: -1 };
-        self.partition.append(batch, Acks::All, 0, ProducerChecks::default())
+        self.partition.append(AppendOrigin::Client(&batch, ProducerChecks::default()), Acks::All, 0)
     }
 }
 
 /// Returns the metadata of a partition with replicas on brokers 1 and 2 and the given leader and leader epoch.
 fn led_by(leader: i32, leader_epoch: i32) -> chronik_metadata::Partition {
+    assigned(vec![1, 2], leader, leader_epoch)
+}
+
+fn assigned(replicas: Vec<i32>, leader: i32, leader_epoch: i32) -> chronik_metadata::Partition {
     let topic_id = Uuid::from_u128(7);
     let topic = TopicRecord { topic_id: topic_id.into(), name: "t".to_owned(), created_ms: 0 };
     let partition = PartitionRecord {
         topic_id: topic_id.into(),
         partition: 0,
-        replicas: vec![1, 2],
+        replicas,
         isr: vec![leader],
         leader,
         leader_epoch,
@@ -201,10 +206,16 @@ fn replica_that_lost_a_segment_is_incomplete_until_it_is_repaired() {
         let fixture = Fixture::damaged(Offset(offset), delete_file);
         let partition = &fixture.partition;
         partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
-        assert!(partition.is_incomplete() && partition.next_fetch().is_none(), "segment {offset}");
+        assert!(
+            partition.published.health().has(Condition::Incomplete) && partition.next_fetch().is_none(),
+            "segment {offset}"
+        );
         assert_eq!((partition.offsets().log_start, partition.offsets().log_end), (Offset(0), Offset(3)));
         fixture.repair(Offset(offset));
-        assert!(!partition.is_incomplete() && partition.next_fetch().is_some(), "segment {offset}");
+        assert!(
+            !partition.published.health().has(Condition::Incomplete) && partition.next_fetch().is_some(),
+            "segment {offset}"
+        );
     }
 }
 
@@ -212,11 +223,14 @@ fn replica_that_lost_a_segment_is_incomplete_until_it_is_repaired() {
 fn records_that_are_deleted_or_lost_everywhere_do_not_make_a_replica_incomplete() {
     let deleted = Fixture::damaged(Offset(0), delete_file).partition;
     deleted.advance_log_start(Offset(1), 0);
-    assert!(!deleted.is_incomplete());
+    assert!(!deleted.published.health().has(Condition::Incomplete));
 
     let lost = Fixture::damaged(Offset(0), delete_file).partition;
     lost.mark_unrepairable(lost.reader.corrupt_ranges()[0], RepairVerdict::Lost);
-    assert!(!lost.is_incomplete() && !lost.is_repairable(Offset(0)));
+    assert!(
+        !lost.published.health().has(Condition::Incomplete)
+            && !lost.health_at(Offset(0)).requires(Consequence::RetryRead)
+    );
 }
 
 #[test]
@@ -224,7 +238,9 @@ fn read_that_failed_just_before_a_repair_is_retriable() {
     let fixture = Fixture::damaged(Offset(1), delete_file);
     fixture.partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
     fixture.repair(Offset(1));
-    assert!(!fixture.partition.has_corruption() && fixture.partition.is_repairable(Offset(1)));
+    assert!(
+        !fixture.partition.has_corruption() && fixture.partition.health_at(Offset(1)).requires(Consequence::RetryRead)
+    );
 }
 
 #[test]
@@ -257,10 +273,13 @@ fn replica_is_rebuilt_only_as_a_follower() {
         assert_eq!(partition.rebuild_offset(), Some(Offset(offset)));
         assert_eq!(partition.next_intact_offset(Offset(offset)), Some(Offset(offset + 1)).filter(|next| *next < 3));
         partition.maybe_rebuild((Offset(offset), Offset::MAX), BrokerId(1), &led_by(1, 0), 1_000);
-        assert!(partition.is_incomplete() && partition.offsets().log_end == 3, "a leader must keep its records");
+        assert!(
+            partition.published.health().has(Condition::Incomplete) && partition.offsets().log_end == 3,
+            "a leader must keep its records"
+        );
         partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
         partition.maybe_rebuild((Offset(offset), Offset::MAX), BrokerId(1), &led_by(2, 1), 1_000);
-        assert!(!partition.is_incomplete() && !partition.has_corruption());
+        assert!(!partition.published.health().has(Condition::Incomplete) && !partition.has_corruption());
         assert_eq!(partition.next_fetch().map(|next| next.offset), Some(Offset(offset)));
     }
 }
@@ -286,14 +305,7 @@ fn follower_below_the_leader_log_start_does_not_truncate_to_an_older_high_waterm
     let position = partition.next_fetch().expect("the follower can fetch");
     let result = FetchReply::Failed(ErrorCode::OffsetOutOfRange);
     let offsets = LeaderOffsets { log_start: Offset(5), high_watermark: Offset(1) };
-    let response = LeaderResponse {
-        result,
-        records: &[],
-        offsets,
-        is_complete: true,
-        trusts_log_start: false,
-        clean_offset: None,
-    };
+    let response = LeaderResponse { result, records: &[], offsets, is_complete: true, clean_offset: None };
     assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::BackOff);
     assert_eq!(partition.offsets().log_end, 3);
 }
@@ -305,32 +317,10 @@ fn follower_adopts_only_the_log_start_offset_in_the_metadata() {
     for result in [FetchReply::Records { first: None }, FetchReply::Failed(ErrorCode::OffsetOutOfRange)] {
         let position = partition.next_fetch().expect("the follower can fetch");
         let offsets = LeaderOffsets { log_start: Offset(5), high_watermark: Offset(9) };
-        let response = LeaderResponse {
-            result,
-            records: &[],
-            offsets,
-            is_complete: true,
-            trusts_log_start: false,
-            clean_offset: None,
-        };
+        let response = LeaderResponse { result, records: &[], offsets, is_complete: true, clean_offset: None };
         partition.apply_leader_response(&position, &response, 0);
         assert_eq!((partition.offsets().log_start, partition.offsets().log_end), (Offset(0), Offset(3)), "{result:?}");
     }
-}
-
-#[test]
-fn follower_adopts_the_log_start_offset_of_its_leader_during_an_upgrade() {
-    let partition = Fixture::with_three_segments().partition;
-    partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
-    let position = partition.next_fetch().expect("the follower can fetch");
-    let (result, offsets) = (
-        FetchReply::Failed(ErrorCode::OffsetOutOfRange),
-        LeaderOffsets { log_start: Offset(5), high_watermark: Offset(9) },
-    );
-    let response =
-        LeaderResponse { result, records: &[], offsets, is_complete: true, trusts_log_start: true, clean_offset: None };
-    partition.apply_leader_response(&position, &response, 0);
-    assert_eq!((partition.offsets().log_start, partition.offsets().log_end), (Offset(5), Offset(5)));
 }
 
 #[test]
@@ -339,16 +329,16 @@ fn replicated_partition_deletes_expired_records_after_the_new_start_is_committed
     let now_ms = LogOptions::default().retention_ms + 1;
     assert_eq!(partition.apply_retention(now_ms), 0);
     let proposal = partition.log_start_proposal(now_ms).expect("all records have expired");
-    assert_eq!((proposal.offset, proposal.leader_epoch), (Offset(3), Some(LeaderEpoch(0))));
+    assert_eq!((proposal.offset, proposal.leader_epoch), (Offset(3), LeaderEpoch(0)));
     partition.advance_log_start(Offset(3), 0);
     assert!(partition.apply_retention(0) > 0);
-    assert_eq!((partition.size_bytes(), partition.log_start_proposal(now_ms)), (0, None));
+    assert_eq!((partition.with_log(|log| log.size_bytes()), partition.log_start_proposal(now_ms)), (0, None));
 }
 
 #[test]
 fn replica_on_a_full_disk_applies_retention_without_the_controller() {
     let partition = Fixture::with_three_segments().partition;
-    partition.dir.record_disk_full(0);
+    partition.log_dir.data_dir().record_disk_full(0);
     assert!(partition.apply_retention(LogOptions::default().retention_ms + 1) > 0);
     assert_eq!(partition.log_start_proposal(0).map(|proposal| proposal.offset), Some(Offset(3)));
 }
@@ -356,19 +346,19 @@ fn replica_on_a_full_disk_applies_retention_without_the_controller() {
 #[test]
 fn failed_deletion_does_not_advance_the_log_start_offset() {
     let Fixture { partition, disk, .. } = Fixture::with_three_segments();
-    partition.state.lock().has_other_replicas = false;
+    partition.apply_metadata(BrokerId(1), &assigned(vec![1], 1, 1), 0);
     let path_contains = "00000000000000000000.log".to_owned();
     disk.inject_fault(FaultRule { call: DiskCall::Entry, path_contains, after: 0, times: 1, failure: Failure::Eio });
     partition.apply_retention(LogOptions::default().retention_ms + 1);
-    assert_eq!((partition.dir.has_failed(), partition.offsets().log_start), (true, Offset(0)));
+    assert_eq!((partition.log_dir.data_dir().has_failed(), partition.offsets().log_start), (true, Offset(0)));
 }
 
 #[test]
 fn deletion_on_a_full_disk_does_not_look_like_a_loss_after_a_crash() {
     let partition = Fixture::with_three_segments().partition;
-    partition.dir.record_disk_full(0);
+    partition.log_dir.data_dir().record_disk_full(0);
     assert!(partition.apply_retention(LogOptions::default().retention_ms + 1) > 0);
-    let on_disk = Checkpoints::open(partition.dir.clone()).expect("the checkpoints load");
+    let on_disk = Checkpoints::open(partition.log_dir.data_dir().clone()).expect("the checkpoints load");
     assert_eq!(on_disk.get("t", PartitionId(0)).log_start_offset, 3);
 }
 
@@ -412,28 +402,28 @@ fn duplicate_of_unflushed_batch_waits_for_fsync() {
 #[test]
 fn bytes_are_readable_once_below_high_watermark() {
     let fixture = Fixture::new("sync");
-    let readable = || (fixture.partition.readable_bytes(), fixture.partition.offsets().high_watermark);
+    let readable = || (fixture.partition.published.readable_bytes(), fixture.partition.offsets().high_watermark);
     fixture.append(0);
     // The second record is appended while the fsync of the first is pending.
     fixture.append(1);
     assert_eq!(readable(), (0, Offset(0)));
     fixture.syncs.run_one();
     let (first, _) = readable();
-    assert_eq!(readable(), (fixture.partition.size_bytes() / 2, Offset(1)));
+    assert_eq!(readable(), (fixture.partition.with_log(|log| log.size_bytes()) / 2, Offset(1)));
     fixture.syncs.run_one();
     assert_eq!(readable(), (2 * first, Offset(2)));
     fixture.set_flush_mode("async");
     fixture.append(2);
-    assert_eq!(readable(), (fixture.partition.size_bytes(), Offset(3)));
+    assert_eq!(readable(), (fixture.partition.with_log(|log| log.size_bytes()), Offset(3)));
 }
 
 #[test]
 fn watchers_are_notified_of_every_fetch_visible_change() {
     let fixture = Fixture::new("sync");
     let (waiter, partition) = (Arc::new(Waiter::default()), &fixture.partition);
-    let watch = partition.watches().add(&waiter, 7);
+    let watch = partition.published.watches().add(&waiter, 7);
     let assert_notifies = |case: &str, change: &dyn Fn(), expected: &[u64]| {
-        assert!(watch.rearm(partition.watches()));
+        assert!(watch.rearm(partition.published.watches()));
         change();
         assert_eq!(waiter.take_changed(), expected, "{case}");
     };
@@ -447,7 +437,7 @@ fn watchers_are_notified_of_every_fetch_visible_change() {
 #[test]
 fn retention_leaves_concurrent_appends_for_the_next_run() {
     let fixture = Fixture::new("async");
-    fixture.partition.state.lock().has_other_replicas = false;
+    fixture.partition.apply_metadata(BrokerId(1), &assigned(vec![1], 1, 1), 0);
     let now_ms = LogOptions::default().retention_ms + 1;
     fixture.append(0);
     let end = fixture.partition.offsets().high_watermark;
@@ -462,7 +452,7 @@ fn retention_leaves_concurrent_appends_for_the_next_run() {
 fn failed_directory_acknowledges_nothing_in_any_flush_mode() {
     let fixture = Fixture::new("sync");
     let mut ack = fixture.append(0).ack.expect("the append waits for an fsync");
-    fixture.partition.dir.fail("failure injected by a test");
+    fixture.partition.log_dir.data_dir().fail("failure injected by a test");
     fixture.set_flush_mode("async");
     assert!(matches!(ack.try_recv(), Ok(Err(ProduceError::DirectoryFailed))));
     assert_eq!(fixture.partition.offsets().high_watermark, 0);
@@ -492,7 +482,7 @@ fn fsync_succeeds_when_no_more_files_can_be_opened() {
     }
     fixture.syncs.run_one();
     assert!(matches!(ack.try_recv(), Ok(Ok(()))));
-    assert!(!fixture.partition.dir.has_failed());
+    assert!(!fixture.partition.log_dir.data_dir().has_failed());
 }
 
 #[test]
@@ -501,7 +491,7 @@ fn role_changes_keep_the_log_open() {
     let partition = &fixture.partition;
     let (waiter, mut ack) =
         (Arc::new(Waiter::default()), fixture.append(0).ack.expect("the append waits for an fsync"));
-    let _watch = partition.watches().add(&waiter, 7);
+    let _watch = partition.published.watches().add(&waiter, 7);
 
     partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
     assert!(
@@ -534,8 +524,11 @@ fn role_changes_keep_the_log_open() {
     let mut ack = fixture.append(1).ack.expect("the append waits for an fsync");
     fixture.syncs.run_one();
     assert!(matches!(ack.try_recv(), Ok(Ok(()))));
-    assert_eq!(partition.end_offset_for_epoch(LeaderEpoch(0)), (LeaderEpoch(0), Offset(1)));
-    assert_eq!(partition.log_epoch(), 2);
+    assert_eq!(
+        partition.with_role(|role, log| role.end_offset_for_epoch(log, LeaderEpoch(0))),
+        (LeaderEpoch(0), Offset(1))
+    );
+    assert_eq!(partition.with_log(|log| log.latest_epoch()), 2);
 }
 
 /// Truncation must lower the checkpointed recovery point before it changes the log, even if the first attempt fails
@@ -551,9 +544,12 @@ fn truncation_lowers_the_recovery_point_first() {
         fixture.syncs.run_one();
     }
     partition.checkpoint();
-    partition.checkpoints.write().expect("the checkpoints are written");
+    partition.log_dir.checkpoints().write().expect("the checkpoints are written");
     let recovery_point = || {
-        Checkpoints::open(partition.dir.clone()).expect("the checkpoints load").get("t", PartitionId(0)).recovery_point
+        Checkpoints::open(partition.log_dir.data_dir().clone())
+            .expect("the checkpoints load")
+            .get("t", PartitionId(0))
+            .recovery_point
     };
     assert_eq!(recovery_point(), 3);
 
@@ -561,21 +557,18 @@ fn truncation_lowers_the_recovery_point_first() {
     let position = partition.next_fetch().expect("the follower can fetch");
     let result = FetchReply::Diverges(EpochEnd { epoch: LeaderEpoch(0), end_offset: Offset(1) });
     let offsets = LeaderOffsets { log_start: Offset(0), high_watermark: Offset(1) };
-    let response = LeaderResponse {
-        result,
-        records: &[],
-        offsets,
-        is_complete: true,
-        trusts_log_start: false,
-        clean_offset: None,
-    };
+    let response = LeaderResponse { result, records: &[], offsets, is_complete: true, clean_offset: None };
     fixture.disk.set_capacity(0);
     assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::BackOff);
     assert_eq!((partition.offsets().log_end, recovery_point()), (Offset(3), Offset(3)));
     fixture.disk.set_capacity(1 << 30);
     assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::ResetSession);
     assert_eq!((partition.offsets().log_end, recovery_point()), (Offset(1), Offset(1)));
-    assert_eq!(partition.metrics.truncated_records.get(), 2, "the records must be counted as truncated only once");
+    assert_eq!(
+        partition.log_dir.metrics().truncated_records.get(),
+        2,
+        "the records must be counted as truncated only once"
+    );
 }
 
 /// A leader sends each high watermark value only once per fetch session, and a follower ignores the value in a response
@@ -595,14 +588,7 @@ fn follower_resets_session_after_truncation_to_get_high_watermark() {
         let position = partition.next_fetch().expect("the follower can fetch");
         partition.apply_leader_response(
             &position,
-            &LeaderResponse {
-                result,
-                records: &[],
-                offsets,
-                is_complete: true,
-                trusts_log_start: false,
-                clean_offset: None,
-            },
+            &LeaderResponse { result, records: &[], offsets, is_complete: true, clean_offset: None },
             0,
         )
     };
@@ -632,14 +618,7 @@ fn follower_rejects_batch_with_epoch_newer_than_leader() {
             (partition.next_fetch().expect("the follower can fetch"), FetchReply::Records { first: Some(Offset(1)) });
         partition.apply_leader_response(
             &position,
-            &LeaderResponse {
-                result,
-                records,
-                offsets,
-                is_complete: true,
-                trusts_log_start: false,
-                clean_offset: None,
-            },
+            &LeaderResponse { result, records, offsets, is_complete: true, clean_offset: None },
             0,
         )
     };
@@ -665,14 +644,7 @@ fn follower_that_copied_a_compacted_log_keeps_its_last_batch_in_a_crash() {
         FetchReply::Records { first: Some(Offset(0)) },
         LeaderOffsets { log_start: Offset(0), high_watermark: Offset(6) },
     );
-    let response = LeaderResponse {
-        result,
-        records: &records,
-        offsets,
-        is_complete: false,
-        trusts_log_start: false,
-        clean_offset: None,
-    };
+    let response = LeaderResponse { result, records: &records, offsets, is_complete: false, clean_offset: None };
     assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::Continue);
     partition.flush();
 
@@ -692,20 +664,13 @@ fn follower_that_truncates_compacted_records_replicates_again() {
         let fixture = Fixture::new("async");
         let partition = &fixture.partition;
         (0..3).for_each(|sequence| drop(fixture.append(sequence)));
-        partition.checkpoints.set_first_dirty_offset("t", PartitionId(0), Offset(first_dirty_offset));
+        partition.log_dir.checkpoints().set_first_dirty_offset("t", PartitionId(0), Offset(first_dirty_offset));
         partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
         let position = partition.next_fetch().expect("the follower can fetch");
         let result = FetchReply::Diverges(EpochEnd { epoch: LeaderEpoch(0), end_offset: Offset(2) });
         // The metadata does not confirm this log start offset, so the log must not restart there.
         let offsets = LeaderOffsets { log_start: Offset(1), high_watermark: Offset(2) };
-        let response = LeaderResponse {
-            result,
-            records: &[],
-            offsets,
-            is_complete: false,
-            trusts_log_start: false,
-            clean_offset: None,
-        };
+        let response = LeaderResponse { result, records: &[], offsets, is_complete: false, clean_offset: None };
         assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::ResetSession);
         assert_eq!(partition.offsets().log_end, expected_end);
     }
@@ -717,12 +682,12 @@ fn removal_bound_does_not_cover_later_leader_epochs() {
     let fixture = Fixture::new("async");
     let partition = &fixture.partition;
     (0..2).for_each(|sequence| drop(fixture.append(sequence)));
-    partition.checkpoints.set_first_dirty_offset("t", PartitionId(0), Offset(1));
+    partition.log_dir.checkpoints().set_first_dirty_offset("t", PartitionId(0), Offset(1));
     partition.apply_metadata(BrokerId(1), &led_by(1, 1), 0);
     fixture.append(2);
     partition.set_removal_bound(Some(RemovalBound { leader_epoch: LeaderEpoch(0), offset: Offset(100) }));
     assert_eq!(
-        [0, 1, 2].map(|offset| partition.clean_offset_for(Offset(offset))),
+        [0, 1, 2].map(|offset| partition.published.clean_offset_for(Offset(offset))),
         [Some(Offset(1)), Some(Offset(1)), None]
     );
 }
@@ -763,17 +728,17 @@ fn missing_segment_in_compacted_range_is_not_repaired() {
     }
     let lost = partition.reader.read(Offset(1), 1, true, Offset(3)).expect("the batch is readable");
     let path = Path::new(DIR).join("t-0");
-    partition.state.lock().log.close().expect("the log closes");
+    assert!(partition.prepare_close());
     fixture.disk.remove_file(&path.join("00000000000000000001.log")).expect("the batch has its own segment file");
     let files = FileCache::new(Arc::new(fixture.disk.clone()), BlockPool::default());
     let checkpointed = CheckpointedOffsets { log_start_offset: Offset(0), recovery_point: Offset(3) };
     let (log, recovery) =
         Log::open_in(&files, path, partition.key.topic_id, options, checkpointed, LastShutdown::Clean, 0)
             .expect("the log opens without the segment");
-    partition.state.lock().log = log;
+    *partition.state.lock().log.writable().expect("the log is open") = log;
     let [range] = recovery.corrupt_ranges[..] else { panic!("{:?}", recovery.corrupt_ranges) };
-    partition.checkpoints.set_first_dirty_offset("t", PartitionId(0), Offset(3));
+    partition.log_dir.checkpoints().set_first_dirty_offset("t", PartitionId(0), Offset(3));
     assert_eq!(partition.repair(&range, &lost, 0), Some(false));
-    partition.checkpoints.set_first_dirty_offset("t", PartitionId(0), Offset(1));
+    partition.log_dir.checkpoints().set_first_dirty_offset("t", PartitionId(0), Offset(1));
     assert_eq!(partition.repair(&range, &lost, 0), Some(true), "a segment after the compacted range must be repaired");
 }

@@ -1,7 +1,7 @@
 //! Opens the metadata log at startup and runs it either standalone or as a member of the Raft quorum.
 //!
 //! A member whose log may have lost entries or votes never runs that log. It waits until the other voters have an
-//! active controller, moves the log aside, and rejoins under a new member ID (decision 0045).
+//! active controller, moves the log aside, and rejoins under a new member ID (`docs/decisions/quorum.md`).
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use chronik_metadata::Image;
 use chronik_metadata::controller::ControllerConfig;
 use chronik_metadata::feature_level::{FeatureLevelError, LATEST_LEVEL};
 use chronik_metadata::record::QuorumMember;
-use chronik_metadata::request::Activate;
+use chronik_metadata::request::{Activate, Limits};
 use chronik_metadata_log::membership::{self, DiscoveryInfo};
 use chronik_metadata_log::{
     ControllerHandle, ControllerOptions, Forward, LocalLog, LocalOptions, OpenedLog, run_controller,
@@ -28,10 +28,9 @@ use tracing::warn;
 use crate::access::authorization::locked_out_principal;
 use crate::cluster::lifecycle::{JoiningNode, Membership, quorum_address, resolve_membership};
 use crate::cluster::peers::Peers;
-use crate::context::settings::metadata_limits;
 use crate::context::topics::META;
 use crate::error::StartError;
-use crate::log_dir::{Checkpoints, DataDir, LogDirs};
+use crate::log_dir::{Checkpoints, DataDir, PartitionDirs};
 
 /// Interval between warnings while this node waits for the other nodes or for their metadata.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -146,7 +145,6 @@ impl Opener<'_> {
         {
             return Err(StartError::NodeLockedOut { principal: principal.to_string() });
         }
-        dir.upgrade_format()?;
         match resolve_membership(node, &opened, dir, peers).await? {
             Membership::Standalone => Ok(Some(UsableLog { opened, member: None })),
             Membership::Member { member_id, known_members } => {
@@ -253,9 +251,6 @@ pub(super) async fn open(
     incarnation_id: Uuid,
 ) -> Result<StartedMetadata, StartError> {
     let supported_level = config.supported_feature_level.unwrap_or(LATEST_LEVEL);
-    if supported_level > LATEST_LEVEL {
-        return Err(StartError::UnknownFeatureLevel(supported_level));
-    }
     let seeds = seed_addresses(env, config);
     // The metadata log was durable below this offset when the broker last wrote its checkpoint files.
     let recovery_point = checkpoints.get(META, PartitionId(0)).recovery_point;
@@ -271,10 +266,7 @@ pub(super) async fn open(
         seeds,
         expected_nodes: 0,
         has_served: recovery_point > 0,
-        has_records: !LogDirs::new(env.clone(), dir.clone())
-            .list_partitions()
-            .map_err(StartError::Recovery)?
-            .is_empty(),
+        has_records: !PartitionDirs::new(dir.clone()).list_partitions().map_err(StartError::Recovery)?.is_empty(),
         lost_log_cluster_id: None,
         supported_level,
         initial_level: supported_level,
@@ -292,7 +284,7 @@ pub(super) async fn open(
         }
     };
     let rules = ControllerConfig {
-        limits: metadata_limits(),
+        limits: Limits::default(),
         broker_session_timeout_ms: config.broker_session_timeout_ms,
         broker_replacement_timeout_ms: config.broker_replacement_timeout_ms,
         unclean_leader_election_enable: config.unclean_leader_election_enable,

@@ -9,9 +9,10 @@ use chronik_env::Env;
 use chronik_env::block::BlockPool;
 use chronik_env::task::blocking;
 use chronik_metadata::Image;
-use chronik_metadata::feature_level::Feature;
+use chronik_metadata::feature_level;
 use chronik_metadata_log::ControllerHandle;
 use chronik_protocol::types::BrokerId;
+use chronik_storage::{DEFAULT_INDEX_BYTES, FileCache};
 
 use super::metadata::{self, StartedMetadata};
 use crate::access::audit::Audit;
@@ -30,17 +31,17 @@ use crate::http::{self, MonitoredBroker};
 use crate::kafka::dispatch::Api;
 use crate::kafka::handlers::data::{FetchSessions, ProducerIds};
 use crate::kafka::handlers::{admin, cluster, data, group};
-use crate::limits::backpressure::{RequestMemory, ResponseMemory};
+use crate::limits::backpressure::{RequestMemory, ResponseMemory, log_budget};
 use crate::limits::quotas::ClientQuotas;
-use crate::log_dir::{Checkpoints, DataDir, ReservingDisk};
+use crate::log_dir::{Checkpoints, DataDir, LogDir, ReservingDisk};
 use crate::metrics::Metrics;
 use crate::network::{self, Arrivals, Connections, IdentityProviders, Network, NodeAccounts, StartupGate};
-use crate::partitions::{self, Partitions, ReplicationThrottle, ThrottleSide};
+use crate::partitions::{self, MarkerWriter, Partitions, ProducerBudget, ReplicationThrottle, ThrottleSide};
 use crate::server::clock::ClusterClock;
 use crate::server::maintenance::{self, MaintenanceContext};
 
 /// The upper bound on `broker.heartbeat.interval.ms`. With a longer interval, the controller would compare a slow disk
-/// with outdated reports from the other brokers (decision 0036).
+/// with outdated reports from the other brokers (`docs/decisions/failover.md`).
 const MAX_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of ListOffsets searches by timestamp that may run at once. It is half of the smallest log I/O pool.
 const MAX_TIMESTAMP_SEARCHES: usize = 2;
@@ -76,10 +77,13 @@ pub(super) async fn listen(
     config: &BrokerConfig,
     stop: Stop,
 ) -> Result<Node, StartError> {
+    if let Some(level) = config.supported_feature_level.filter(|level| !feature_level::is_known(*level)) {
+        return Err(StartError::UnknownFeatureLevel(level));
+    }
     let disk = ReservingDisk::new(env.disk.clone(), config.data_dir.clone(), config.reserved_bytes);
     let clock = Arc::new(ClusterClock::new(env.clock.clone()));
     let env = Env { disk: Arc::new(disk.clone()), clock: clock.clone(), ..env };
-    let metrics = Arc::new(Metrics::default());
+    let metrics = Arc::new(Metrics::new());
     let identity_providers = IdentityProviders::start(&env, config, &metrics, &stop).await?;
     let peers = Peers::new(&env, config)?;
     let tls = Arc::new(TlsListeners::load(&env, config, peers.clone())?);
@@ -156,9 +160,6 @@ impl Node {
             if let Some(epochs) = epochs {
                 // The quorum has accepted this node's log, so the node no longer reports that the log is a copy.
                 network.peers.set_discovery_info(started.node.discovery_info(Some(dir.identity().cluster_id.as_str())));
-                if !started.controller.image().supports(Feature::ClusterTime) {
-                    self.clock.use_own_clock();
-                }
                 metadata::unless_failed(&started.controller, self.clock.wait_until_synchronized()).await?;
                 return Ok((started, epochs));
             }
@@ -176,22 +177,23 @@ impl Node {
         loggers: Arc<dyn Loggers>,
     ) -> Components {
         let Node { network, dir, checkpoints, .. } = self;
-        let Network { env, settings, state, audit, peers, quotas, requests, responses, connections, stop, .. } =
-            &**network;
+        let Network { env, settings, state, audit, peers, quotas, responses, metrics, stop, .. } = &**network;
         let image = controller.cluster_image();
         settings.refresh(&image);
         let config = settings.config();
         dir.check_space(config.min_free_bytes);
-        let checkpoints = checkpoints.clone();
-        let pool = BlockPool::default();
-        let metrics = self.network.metrics.clone();
         let fetch_sessions =
             Arc::new(FetchSessions::new(config.max_fetch_sessions, config.memory_limit_bytes, env.random.clone()));
         // This lock is held while a blocking thread scans all logs for a request, so that such scans run one at a time.
         let log_scan_lock = Arc::new(tokio::sync::Mutex::new(()));
-        let partitions =
-            Partitions::new(env.clone(), dir.clone(), checkpoints, settings.clone(), controller.clone(), pool);
-        let partitions = Arc::new(partitions);
+        let descriptors = log_budget(env.tasks.open_file_limit(), env.tasks.workers(), &config);
+        let max_files = config.max_open_files as u64;
+        let files =
+            FileCache::with_limits(env.disk.clone(), BlockPool::default(), max_files, DEFAULT_INDEX_BYTES, descriptors);
+        let log_dir = LogDir::new(dir.clone(), checkpoints.clone(), files);
+        let partitions = Arc::new(Partitions::new(env.clone(), log_dir, settings.clone(), controller.clone()));
+        let producer_budget = ProducerBudget::new(partitions.clone());
+        let markers = MarkerWriter::new(partitions.clone(), producer_budget.clone(), stop.clone());
         let groups = Arc::new(Groups::new(env.clone(), controller.clone(), settings.clone()));
         let fetchers =
             ReplicaFetchers::new(env.clone(), settings.clone(), controller.clone(), partitions.clone(), peers.clone());
@@ -209,6 +211,8 @@ impl Node {
                 partitions: partitions.clone(),
                 fetch_sessions: fetch_sessions.clone(),
                 throttle: ReplicationThrottle::new(ThrottleSide::Leader, settings.clone()),
+                markers: markers.clone(),
+                producer_budget: producer_budget.clone(),
                 producer_ids: ProducerIds::new(controller.clone(), BrokerId(config.node_id), broker_epoch),
                 pauses: Arc::default(),
                 timestamp_searches: Arc::new(tokio::sync::Semaphore::new(MAX_TIMESTAMP_SEARCHES)),
@@ -258,14 +262,9 @@ impl Node {
             partitions: partitions.clone(),
             groups: groups.clone(),
             fetch_sessions: fetch_sessions.clone(),
-            connections: connections.clone(),
-            tls: network.tls.clone(),
-            requests: requests.clone(),
-            responses: responses.clone(),
-            metrics: metrics.clone(),
+            network: network.clone(),
             log_scan_lock: log_scan_lock.clone(),
-            audit: audit.clone(),
-            state: state.clone(),
+            producer_budget: producer_budget.clone(),
             has_caught_up: false.into(),
             append_times: Default::default(),
             unsent: self.http_state.unsent.clone(),
@@ -273,15 +272,13 @@ impl Node {
         // Nothing else sets the state of the HTTP server, so the call cannot fail.
         let _ = self.http_state.broker.set(monitored);
         let maintenance = Arc::new(MaintenanceContext {
-            env: env.clone(),
-            settings: settings.clone(),
+            network: network.clone(),
             controller: controller.clone(),
             dir: dir.clone(),
             disk: self.disk.clone(),
+            markers,
+            producer_budget,
             partitions: partitions.clone(),
-            audit: audit.clone(),
-            metrics,
-            stop: stop.clone(),
         });
         let lifecycle = Arc::new(BrokerLifecycle {
             env: env.clone(),
@@ -310,12 +307,13 @@ impl Components {
         is_behind: bool,
         epochs: BrokerEpochs,
     ) -> Result<(), StartError> {
-        partitions::recover(env, &self.partitions, &self.controller, is_behind, epochs.previous).await?;
+        partitions::recover(&self.partitions, is_behind, epochs.previous).await?;
         if is_behind {
             // The operator chose to start despite lost metadata log records. The log now ends before its saved recovery
             // point, so a new recovery point is saved. Otherwise the next start would report the same loss again.
             let partitions = self.partitions.clone();
-            blocking(&*env.tasks, move || partitions.checkpoint_metadata()).await;
+            let controller = self.controller.clone();
+            blocking(&*env.tasks, move || partitions.log_dir().checkpoint_metadata(&controller)).await;
         }
         Ok(())
     }
@@ -324,7 +322,7 @@ impl Components {
     pub(super) fn start_tasks(&self, Network { env, settings, peers, stop, .. }: &Network) {
         self.lifecycle.reconciler.start(&env.tasks, self.image.clone(), stop.clone());
         self.api.group.groups.start(stop.clone());
-        self.partitions.start_marker_writer(stop);
+        self.api.data.markers.start();
         let repairer = ReplicaRepairer {
             env: env.clone(),
             settings: settings.clone(),

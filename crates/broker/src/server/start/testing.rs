@@ -13,6 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::Broker;
 use crate::context::settings::NoLoggers;
+use crate::network::Network;
 
 /// Returns the default test configuration with `overrides` applied.
 pub(crate) fn test_config(overrides: &[(&str, &str)]) -> (Settings, BrokerConfig) {
@@ -43,6 +44,10 @@ impl TestBroker {
         env.disk = Arc::new(disk.clone());
         let started = tasks.run(async { Broker::start(env, Arc::new(NoLoggers), settings, config).await });
         TestBroker { broker: started.expect("startup does not panic").expect("the broker starts"), disk, tasks }
+    }
+
+    pub(crate) fn network(&self) -> Arc<Network> {
+        self.broker.node.network.clone()
     }
 
     /// Sends a request to the broker on a new connection and returns the response.

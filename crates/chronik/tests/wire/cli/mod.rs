@@ -24,6 +24,7 @@ mod offline;
 mod ready_file;
 mod records;
 mod relative_times;
+mod retries;
 mod safe_to_stop;
 mod secure;
 mod shutdown;

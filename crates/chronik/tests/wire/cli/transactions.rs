@@ -27,6 +27,11 @@ pub struct Transaction {
 impl Transaction {
     /// Writes `value` to partition 0 of `topic`, with a new transactional ID that ends with `value`.
     pub fn open(cli: &Cli, topic: &str, value: &str) -> Transaction {
+        Transaction::try_open(cli, topic, value).expect("the partition should be added to the transaction")
+    }
+
+    /// Works like [`Transaction::open`], but returns the error code if the partition cannot be added.
+    pub fn try_open(cli: &Cli, topic: &str, value: &str) -> Result<Transaction, i16> {
         let address = std::net::ToSocketAddrs::to_socket_addrs(&cli.bootstrap).unwrap().next().unwrap();
         let (mut conn, id) = (Conn::open(address).unwrap(), cli.name(value));
         let mut producer = (NONE, -1, -1);
@@ -39,7 +44,10 @@ impl Transaction {
         });
         let mut transaction = Transaction { conn, id, producer_id: producer.1, epoch: producer.2 };
         let add = transaction.request().arr(1).str(topic).arr(1).i32(0);
-        assert_eq!(transaction.call(ADD_PARTITIONS_TO_TXN, add), NONE);
+        let error = transaction.call(ADD_PARTITIONS_TO_TXN, add);
+        if error != NONE {
+            return Err(error);
+        }
 
         let mut batch = Batch::one(value.as_bytes()).with_producer(producer.1, producer.2, 0);
         batch.attributes |= TRANSACTIONAL_BIT;
@@ -48,7 +56,7 @@ impl Transaction {
         let request = requests::produce_transactional(9, Some(transaction.id.as_str()), -1, &[(topic, &records[..])]);
         let response = transaction.conn.call(PRODUCE, 9, &request).unwrap();
         assert_eq!(responses::produce(9, &response).unwrap()[0].error, NONE);
-        transaction
+        Ok(transaction)
     }
 
     /// Commits or aborts the transaction, and returns the error code.

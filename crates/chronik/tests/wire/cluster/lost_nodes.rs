@@ -39,7 +39,8 @@ fn wait_until_healthy(nodes: &Nodes, voters: usize) {
     eventually("the cluster is healthy", || {
         let (is_healthy, status) = chronik(nodes, &["cluster", "status"]);
         let members = status["quorum"]["nodes"].as_array().into_iter().flatten();
-        let is_complete = members.filter(|member| member["role"] == "voter").count() == voters;
+        let is_complete = members.filter(|member| member["role"] == "voter").count() == voters
+            && status["reassigning_partitions"] == 0;
         if is_healthy && is_complete && status["repair_steps"] == json!([]) { Ok(()) } else { Err(status.to_string()) }
     });
 }

@@ -241,3 +241,37 @@ fn certificate_expiry_is_exported_and_logged_across_reloads() {
     assert_eq!((count("WARN", "expires soon"), count("ERROR", "has expired")), (1, 1), "{}", nodes.log(1));
     fs::remove_dir_all(directory).expect("directory should be removable");
 }
+
+/// Fills in the type and the meaning of a metric's row in the reference page from the `TYPE` and `HELP` lines of a
+/// scrape. Returns `None` for other lines of the page, and for a metric that this platform does not export.
+fn reference_row(line: &str, scrape: &str) -> Option<String> {
+    let (name, _) = line.strip_prefix("| `")?.split_once('`')?;
+    let header = |keyword: &str| scrape.split_once(&format!("# {keyword} {name} "))?.1.lines().next();
+    let kind = header("TYPE")?;
+    let help = header("HELP")?.trim_start_matches("Number of ").trim_end_matches('.').trim_end_matches(", 0 otherwise");
+    let (initial, rest) = help.split_at(1);
+    let cells: Vec<&str> = line.split('|').map(str::trim).collect();
+    Some(format!("| {} | {kind} | {} | {}{rest} |", cells[1], cells[3], initial.to_uppercase()))
+}
+
+/// If `WRITE_PAGE` is set, as it is by `cargo xtask docs`, this test regenerates the page's types and meanings.
+#[test]
+fn reference_page_matches_the_help_texts() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
+    let on_disk = fs::read_to_string(path).expect("the page should be readable");
+    let nodes = Nodes::start(1, &[]);
+    let scrape = eventually("the node exports the metrics of the controller", || {
+        let text = nodes.metrics(1);
+        if text.contains("# HELP kafka_topic_partitions ") { Ok(text) } else { Err(text) }
+    });
+    for (name, _) in scrape.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')) {
+        assert!(on_disk.contains(&format!("\n| `{name}` ")), "add a row for {name} to docs/reference/metrics.md");
+    }
+    let page: String =
+        on_disk.lines().map(|line| reference_row(line, &scrape).unwrap_or_else(|| line.to_owned()) + "\n").collect();
+    if std::env::var_os("WRITE_PAGE").is_some() {
+        fs::write(path, page).expect("the page should be writable");
+    } else {
+        assert!(page == on_disk, "docs/reference/metrics.md is out of date; run `cargo xtask docs`");
+    }
+}

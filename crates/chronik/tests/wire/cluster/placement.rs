@@ -6,6 +6,7 @@ use crate::support::requests::*;
 use crate::support::responses;
 use serde_json::Value;
 
+use crate::cli::harness::Cli;
 use crate::cluster::client::*;
 use crate::cluster::nodes::Nodes;
 use crate::cluster::operations::chronik;
@@ -129,6 +130,26 @@ fn leader_and_follower_throttles_each_limit_replication() {
         run(&nodes, &["config", "unset", "--all-brokers", &rate]);
         replicas(&nodes, &slow, |assignment| assignment == [[1, 2]]);
     }
+}
+
+#[test]
+fn healthy_reassignment_is_not_under_replicated() {
+    let nodes = Nodes::start(2, &[]);
+    create_large_topic(&nodes, "t", &["follower.replication.throttled.replicas"]);
+    run(&nodes, &["config", "set", "--all-brokers", "follower.replication.throttled.rate=1"]);
+    run(&nodes, &["partition", "reassign", "t", "--replicas", "2"]);
+    eventually("the cluster is healthy during the reassignment", || {
+        let (is_healthy, status) = chronik(&nodes, &["cluster", "status"]);
+        if is_healthy && status["reassigning_partitions"] == 1 { Ok(()) } else { Err(status.to_string()) }
+    });
+
+    let cli = Cli::for_address(nodes.address(1).to_string());
+    let describe = |flag: &str| cli.tool(0, "kafka-topics.sh", &["--describe", "--topic", "t", flag], "").out;
+    assert_eq!(describe("--under-replicated-partitions"), "");
+    let listed = cli.run(0, &["topic", "list"]).lines();
+    assert!(listed.iter().any(|line| line.starts_with("t 1 1 ")), "the replication factor should be 1: {listed:?}");
+    let described = describe("--exclude-internal");
+    assert!(described.contains("ReplicationFactor: 1") && described.contains("Replicas: 2,1\tIsr: 1\t"), "{described}");
 }
 
 #[test]

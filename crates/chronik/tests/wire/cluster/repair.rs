@@ -286,7 +286,7 @@ fn last_isr_member_leads_again_after_losing_its_metadata() {
     nodes.kill(leader);
     fs::remove_dir_all(nodes.metadata_dir(leader)).expect("metadata directory should be accessible");
     let checkpoint = nodes.metadata_dir(leader).with_file_name("recovery-point-offset-checkpoint");
-    fs::write(checkpoint, "0\n0\n").expect("checkpoint should be writable");
+    fs::write(checkpoint, "0\n0\n# crc32c 2ab4b802\n").expect("checkpoint should be writable");
     nodes.start_all();
     topic.read(&nodes);
     topic.await_isr_size(&nodes, 2);

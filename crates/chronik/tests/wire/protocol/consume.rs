@@ -353,6 +353,8 @@ fn fetch_skips_batches_emptied_by_compaction() {
     }
     let name = "emptied";
     let compacted = NewTopic::new(name, 1).config("cleanup.policy", Some("compact"));
+    // If the cleaner runs just before the last write, less than half of the log is dirty afterward.
+    let compacted = compacted.config("min.cleanable.dirty.ratio", Some("0"));
     broker.fresh_topic_with(compacted.config("segment.bytes", Some("1048576"))).expect("topic should be created");
     let mut conn = connect(&broker);
     // Each record fills a segment and has the same key. Compaction removes the record but keeps its empty batch to

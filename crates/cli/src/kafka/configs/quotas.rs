@@ -1,8 +1,8 @@
 //! Client quota support for `kafka-configs`, for users, client IDs and IP addresses.
 
-use chronik_client::{ApiError, Client, ClientError, EntityQuotas, QuotaEntity};
-use chronik_protocol::error::ErrorCode;
+use chronik_client::{Client, EntityQuotas, QuotaEntity};
 
+use super::check_deletable;
 use super::entity::QuotaSelector;
 use super::scram::{self, is_scram_key};
 use crate::error::CliError;
@@ -52,22 +52,10 @@ pub async fn alter(
     }
     let (added_credentials, added): (Vec<_>, Vec<_>) = added.into_iter().partition(|(key, _)| is_scram_key(key));
     let (deleted_credentials, deleted): (Vec<_>, Vec<_>) = deleted.into_iter().partition(|key| is_scram_key(key));
-    if !added_credentials.is_empty() || !deleted_credentials.is_empty() {
-        scram::alter(client, selector, added_credentials, deleted_credentials).await?;
-    }
-    if added.is_empty() && deleted.is_empty() {
-        return print_completed(selector);
-    }
     if !deleted.is_empty() {
         let current =
             client.describe_quotas(&selector.entity).await?.into_iter().find(|entry| entry.entity == selector.entity);
-        let has = |key: &&String| current.as_ref().is_some_and(|current| current.quotas.contains_key(*key));
-        let unknown: Vec<&str> = deleted.iter().filter(|key| !has(key)).map(String::as_str).collect();
-        if !unknown.is_empty() {
-            let text = format!("Invalid config(s): {}", unknown.join(","));
-            let error = ApiError { code: ErrorCode::InvalidConfig.code(), message: Some(text) };
-            return Err(ClientError::from(error).into());
-        }
+        check_deletable(&deleted, |key| current.as_ref().is_some_and(|current| current.quotas.contains_key(key)))?;
     }
     let set = added.into_iter().map(|(key, text)| match text.parse::<f64>() {
         Ok(value) => Ok((key, Some(value))),
@@ -75,26 +63,29 @@ pub async fn alter(
     });
     let unset = deleted.into_iter().map(|key| Ok((key, None)));
     let changes = set.chain(unset).collect::<Result<Vec<_>, CliError>>()?;
-    client.alter_quotas(&selector.entity, &changes, false).await?;
+    if !added_credentials.is_empty() || !deleted_credentials.is_empty() {
+        // The quotas are validated first, because the deletion of a credential cannot be repeated.
+        if !changes.is_empty() {
+            client.alter_quotas(&selector.entity, &changes, true).await?;
+        }
+        scram::alter(client, selector, added_credentials, deleted_credentials).await?;
+    }
+    if !changes.is_empty() {
+        client.alter_quotas(&selector.entity, &changes, false).await?;
+    }
     print_completed(selector)
 }
 
 fn print_completed(selector: &QuotaSelector) -> Result<(), CliError> {
     for (kind, _) in ENTITY_TYPES {
+        let label = if kind == "client-id" { "client" } else { kind };
         match selector.entity.get(kind) {
-            Some(Some(name)) => print_line(&format!("Completed updating config for {} {name}.", entity_label(kind)))?,
-            Some(None) => {
-                print_line(&format!("Completed updating default config for {}s in the cluster.", entity_label(kind)))?
-            }
+            Some(Some(name)) => print_line(&format!("Completed updating config for {label} {name}."))?,
+            Some(None) => print_line(&format!("Completed updating default config for {label}s in the cluster."))?,
             None => {}
         }
     }
     Ok(())
-}
-
-/// Returns the name that Kafka's tool prints for an entity type after an update.
-fn entity_label(kind: &str) -> &str {
-    if kind == "client-id" { "client" } else { kind }
 }
 
 #[cfg(test)]

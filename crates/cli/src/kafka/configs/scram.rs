@@ -2,13 +2,12 @@
 
 use chronik_client::{Client, CredentialChange, Mechanism, UserInfo};
 use chronik_config::Password;
+use chronik_security::scram::DEFAULT_ITERATIONS;
 
 use super::entity::QuotaSelector;
 use super::parse_configs;
 use crate::error::CliError;
 use crate::report::print_line;
-
-const DEFAULT_ITERATIONS: u32 = 4096;
 
 pub fn is_scram_key(key: &str) -> bool {
     key.starts_with("SCRAM-")

@@ -64,41 +64,30 @@ impl Deserializer {
 
 impl Formatter {
     pub fn new(properties: &Settings) -> Result<Self, String> {
-        let mut formatter = Formatter {
-            timestamp: false,
-            partition: false,
-            offset: false,
-            epoch: false,
-            headers: false,
-            key: false,
-            value: true,
-            key_separator: "\t".into(),
-            line_separator: "\n".into(),
-            headers_separator: ",".into(),
-            null_literal: "null".into(),
-            key_deserializer: Deserializer::Raw,
-            value_deserializer: Deserializer::Raw,
+        // Each property is removed when it is read, so those that remain are not supported.
+        let mut unread = properties.clone();
+        let mut take = |key: &str| unread.remove(key);
+        let deserializer =
+            |class: Option<String>| class.as_deref().map_or(Ok(Deserializer::Raw), Deserializer::from_class);
+        let formatter = Formatter {
+            timestamp: take("print.timestamp").is_some_and(|value| is_true(&value)),
+            partition: take("print.partition").is_some_and(|value| is_true(&value)),
+            offset: take("print.offset").is_some_and(|value| is_true(&value)),
+            epoch: take("print.epoch").is_some_and(|value| is_true(&value)),
+            headers: take("print.headers").is_some_and(|value| is_true(&value)),
+            key: take("print.key").is_some_and(|value| is_true(&value)),
+            value: take("print.value").is_none_or(|value| is_true(&value)),
+            key_separator: take("key.separator").unwrap_or_else(|| "\t".into()),
+            line_separator: take("line.separator").unwrap_or_else(|| "\n".into()),
+            headers_separator: take("headers.separator").unwrap_or_else(|| ",".into()),
+            null_literal: take("null.literal").unwrap_or_else(|| "null".into()),
+            key_deserializer: deserializer(take("key.deserializer"))?,
+            value_deserializer: deserializer(take("value.deserializer"))?,
         };
-        for (key, value) in properties {
-            let enabled = is_true(value);
-            match key.as_str() {
-                "print.timestamp" => formatter.timestamp = enabled,
-                "print.partition" => formatter.partition = enabled,
-                "print.offset" => formatter.offset = enabled,
-                "print.epoch" => formatter.epoch = enabled,
-                "print.headers" => formatter.headers = enabled,
-                "print.key" => formatter.key = enabled,
-                "print.value" => formatter.value = enabled,
-                "key.separator" => formatter.key_separator.clone_from(value),
-                "line.separator" => formatter.line_separator.clone_from(value),
-                "headers.separator" => formatter.headers_separator.clone_from(value),
-                "null.literal" => formatter.null_literal.clone_from(value),
-                "key.deserializer" => formatter.key_deserializer = Deserializer::from_class(value)?,
-                "value.deserializer" => formatter.value_deserializer = Deserializer::from_class(value)?,
-                _ => return Err(format!("The formatter property {key} is not supported")),
-            }
-        }
-        Ok(formatter)
+        unread
+            .into_keys()
+            .next()
+            .map_or(Ok(formatter), |key| Err(format!("The formatter property {key} is not supported")))
     }
 
     /// Writes one record. If its key or value cannot be deserialized, writes nothing and returns
@@ -129,16 +118,10 @@ impl Formatter {
             let none = headers.is_empty();
             parts.push(if none { b"NO_HEADERS".to_vec() } else { headers.join(self.headers_separator.as_bytes()) });
         }
-        if self.key {
-            parts.push(record.key.as_deref().map_or(Ok(null.to_vec()), |key| self.key_deserializer.deserialize(key))?);
-        }
-        if self.value {
-            parts.push(
-                record
-                    .value
-                    .as_deref()
-                    .map_or(Ok(null.to_vec()), |value| self.value_deserializer.deserialize(value))?,
-            );
+        let fields =
+            [(self.key, &record.key, self.key_deserializer), (self.value, &record.value, self.value_deserializer)];
+        for (_, field, deserializer) in fields.into_iter().filter(|(is_printed, ..)| *is_printed) {
+            parts.push(field.as_deref().map_or(Ok(null.to_vec()), |bytes| deserializer.deserialize(bytes))?);
         }
         if parts.is_empty() {
             return Ok(());

@@ -1,9 +1,8 @@
 //! The output of `kafka-consumer-groups --describe`: tables of offsets, members or group state.
 
-use std::collections::BTreeMap;
-
 use chronik_admin::groups::{PartitionProgress, group_progress};
-use chronik_client::{Client, GroupDescription, MemberDescription, TopicPartition};
+use chronik_admin::join;
+use chronik_client::{Client, GroupDescription, MemberDescription, TopicPartition, group_by_topic};
 
 use super::Args;
 use crate::error::CliError;
@@ -106,16 +105,11 @@ fn member_lines(group: &GroupDescription, verbose: bool) -> Vec<String> {
 
 /// Formats an assignment as `t:0,1;u:0`, or as `-` if it is empty.
 fn format_assignment(partitions: &[TopicPartition]) -> String {
-    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for (topic, partition) in partitions {
-        topics.entry(topic).or_default().push(*partition);
-    }
-    let text = |(topic, mut partitions): (&str, Vec<i32>)| {
+    let text = |(topic, mut partitions): (String, Vec<i32>)| {
         partitions.sort_unstable();
-        format!("{topic}:{}", partitions.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
+        format!("{topic}:{}", join(partitions, ","))
     };
-    let texts: Vec<String> = topics.into_iter().map(text).collect();
-    if texts.is_empty() { NONE.to_owned() } else { texts.join(";") }
+    if partitions.is_empty() { NONE.to_owned() } else { join(group_by_topic(partitions).into_iter().map(text), ";") }
 }
 
 fn offset_lines(group: &GroupDescription, progress: &[PartitionProgress], verbose: bool) -> Vec<String> {

@@ -12,7 +12,7 @@ use regex::Regex;
 
 use super::{ConnectionArgs, errors};
 use crate::error::CliError;
-use crate::report::print_line;
+use crate::report::{check_failures, print_line};
 use crate::timestamp;
 use crate::topic::resolve_partitions;
 
@@ -206,33 +206,19 @@ async fn list(client: &mut Client, args: &Args) -> Result<(), CliError> {
     let groups = consumer_groups(client).await?;
     let selected =
         groups.iter().filter(|g| matches_filter(&args.state, &g.state) && matches_filter(&args.types, &g.group_type));
-    let mut header = format!("{:<25} ", "GROUP");
-    if args.types.is_some() {
-        header += &format!("{:<20} ", "TYPE");
+    if args.types.is_none() && args.state.is_none() {
+        return selected.map(|group| group.group.as_str()).try_for_each(print_line);
     }
-    if args.state.is_some() {
-        header += &format!("{:<20}", "STATE");
-    }
-    let plain = args.types.is_none() && args.state.is_none();
-    if !plain {
-        print_line(&header)?;
-    }
+    let print_row = |group: &str, group_type: &str, state: &str| {
+        let group_type = if args.types.is_some() { format!("{group_type:<20} ") } else { String::new() };
+        let state = if args.state.is_some() { format!("{state:<20}") } else { String::new() };
+        print_line(&format!("{group:<25} {group_type}{state}"))
+    };
+    print_row("GROUP", "TYPE", "STATE")?;
     for group in selected {
-        let mut text = format!("{:<25} ", group.group);
-        if args.types.is_some() {
-            text += &format!("{:<20} ", capitalize(&group.group_type));
-        }
-        if args.state.is_some() {
-            text += &format!("{:<20}", group.state);
-        }
-        print_line(if plain { &group.group } else { &text })?;
+        print_row(&group.group, &errors::capitalize(&group.group_type), &group.state)?;
     }
     Ok(())
-}
-
-fn capitalize(word: &str) -> String {
-    let mut chars = word.chars();
-    chars.next().map(|first| first.to_uppercase().to_string() + chars.as_str()).unwrap_or_default()
 }
 
 async fn delete(client: &mut Client, groups: &[String]) -> Result<(), CliError> {
@@ -284,7 +270,7 @@ async fn delete_offsets(client: &mut Client, args: &Args, group: &str) -> Result
             result.as_ref().map_or_else(|e| format!("Error: {}", errors::message(e)), |()| "Successful".into());
         print_line(&format!("{topic:<15} {partition:<10} {status:<15}"))?;
     }
-    if failed > 0 { Err(CliError::ItemsFailed(failed)) } else { Ok(()) }
+    check_failures(failed)
 }
 
 #[cfg(test)]

@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use chronik_admin::groups::{ResetTarget, compute_reset_offsets};
-use chronik_client::{Client, ClientError};
-use chronik_protocol::error::ErrorCode;
+use chronik_admin::offset_reset::{self, ResetTarget, active_state};
+use chronik_client::{Client, TopicPartition};
 
 use super::{Args, expand_partitions, print_error};
 use crate::error::CliError;
 use crate::input::read_text;
 use crate::kafka::errors;
-use crate::report::print_line;
+use crate::report::{check_failures, print_line};
 use crate::topic::resolve_partitions;
 
 pub async fn run(client: &mut Client, args: &Args, groups: &[String]) -> Result<(), CliError> {
@@ -21,30 +20,34 @@ pub async fn run(client: &mut Client, args: &Args, groups: &[String]) -> Result<
     let mut failed = 0;
     let mut lines = Vec::new();
     for group in groups {
-        match client.describe_group(group).await {
-            Ok(description) if !matches!(description.state.as_str(), "Empty" | "Dead") => {
-                let state = description.state;
-                print_error(&format!(
-                    "Assignments can only be reset if the group '{group}' is inactive, but the current state is \
-                     {state}."
-                ))?;
+        if let Some(state) = active_state(client, group).await? {
+            print_error(&format!(
+                "Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
+            ))?;
+            failed += 1;
+            continue;
+        }
+        let changes = match plan.as_ref().map(|plan| plan.get(group)) {
+            Some(Some(offsets)) => {
+                let partitions = Some(offsets.keys().cloned().collect());
+                offset_reset::plan(client, group, partitions, |key| ResetTarget::Offset(offsets[key])).await?
+            }
+            Some(None) => {
+                print_error(&format!("No reset plan for group {group} found"))?;
                 failed += 1;
                 continue;
             }
-            Err(e) if e.code() != Some(ErrorCode::GroupIdNotFound) => return Err(e.into()),
-            _ => {}
-        }
-        let target_offsets = match &plan {
-            Some(plan) => match plan.get(group) {
-                Some(offsets) => offsets_from_plan(client, group, offsets).await?,
-                None => {
-                    print_error(&format!("No reset plan for group {group} found"))?;
-                    failed += 1;
-                    continue;
-                }
-            },
-            None => offsets_from_flags(client, args, group).await?,
+            None => {
+                let partitions = selected_partitions(client, args).await?;
+                let target = reset_target(args)?;
+                offset_reset::plan(client, group, partitions, |_| target).await?
+            }
         };
+        let mut target_offsets = Vec::new();
+        for change in changes {
+            target_offsets.push((change.topic, change.partition, change.new_offset?));
+        }
+        // Unlike `offset_reset::apply`, Kafka's tool commits whichever offsets the coordinator accepts.
         if args.execute {
             for (topic, partition, result) in client.commit_offsets(group, -1, "", &target_offsets).await? {
                 if let Err(e) = result {
@@ -65,7 +68,7 @@ pub async fn run(client: &mut Client, args: &Args, groups: &[String]) -> Result<
         print_line(&format!("\n{:<15} {:<15} {:<10} {}", "GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"))?;
     }
     lines.iter().try_for_each(|text| print_line(text))?;
-    if failed > 0 { Err(CliError::ItemsFailed(failed)) } else { Ok(()) }
+    check_failures(failed)
 }
 
 /// Returns whether exactly one `--group` was given, in which case CSV lines can omit the group column.
@@ -83,47 +86,16 @@ fn unquote_csv(text: &str) -> String {
     text.strip_prefix('"').and_then(|t| t.strip_suffix('"')).map_or(text.to_owned(), |t| t.replace("\"\"", "\""))
 }
 
-async fn offsets_from_plan(
-    client: &mut Client,
-    group: &str,
-    offsets: &Offsets,
-) -> Result<Vec<(String, i32, i64)>, CliError> {
-    let mut target_offsets = Vec::new();
-    for (tp, offset) in offsets {
-        let new = compute_reset_offsets(client, group, std::slice::from_ref(tp), ResetTarget::Offset(*offset)).await?;
-        for (topic, partition, offset) in new {
-            target_offsets.push((topic, partition, offset.map_err(ClientError::from)?));
-        }
+/// Returns the partitions of `--topic`, or `None` for `--all-topics`.
+async fn selected_partitions(client: &mut Client, args: &Args) -> Result<Option<Vec<TopicPartition>>, CliError> {
+    if args.all_topics {
+        return Ok(None);
     }
-    Ok(target_offsets)
-}
-
-async fn offsets_from_flags(
-    client: &mut Client,
-    args: &Args,
-    group: &str,
-) -> Result<Vec<(String, i32, i64)>, CliError> {
-    let partitions = match (args.all_topics, args.topics.is_empty()) {
-        (true, _) => {
-            let committed = client.committed_offsets(group, None).await?;
-            committed.into_iter().map(|c| (c.topic, c.partition)).collect()
-        }
-        (false, true) => {
-            return Err(CliError::Failed("One of the reset scopes should be defined: --all-topics, --topic.".into()));
-        }
-        (false, false) => {
-            let (partitions, missing) = resolve_partitions(client, &expand_partitions(&args.topics)).await?;
-            if let Some((_, e)) = missing.into_iter().next() {
-                return Err(ClientError::from(e).into());
-            }
-            partitions
-        }
-    };
-    let mut target_offsets = Vec::new();
-    for (topic, partition, offset) in compute_reset_offsets(client, group, &partitions, reset_target(args)?).await? {
-        target_offsets.push((topic, partition, offset.map_err(ClientError::from)?));
+    if args.topics.is_empty() {
+        return Err(CliError::Failed("One of the reset scopes should be defined: --all-topics, --topic.".into()));
     }
-    Ok(target_offsets)
+    let (partitions, missing) = resolve_partitions(client, &expand_partitions(&args.topics)).await?;
+    missing.into_iter().next().map_or(Ok(Some(partitions)), |(_, e)| Err(e.into()))
 }
 
 fn reset_target(args: &Args) -> Result<ResetTarget, CliError> {

@@ -11,8 +11,7 @@ use std::time::Duration;
 
 use chronik_admin::assignment::{Assignment, controller_metadata};
 use chronik_admin::join;
-use chronik_admin::replicas::broker_resource;
-use chronik_client::{ApiError, Client, ClientError, ConfigChange, Metadata, Reassignment, TopicPartition};
+use chronik_client::{ApiError, Client, ClientError, ConfigChange, Metadata, Reassignment, Resource, TopicPartition};
 use chronik_metadata::balance::{Node, NodeState, PartitionReplicas, Plan, balance, drain};
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::BrokerId;
@@ -208,13 +207,12 @@ async fn execute(client: &mut Client, args: &Args, plan: ReassignmentPlan) -> Re
     if let Some(rate) = log_dir_rate {
         let change = [ConfigChange::Set(throttle::LOG_DIR_RATE.to_owned(), rate.to_string())];
         for id in plan.log_dirs.keys().map(|(id, _)| *id).collect::<BTreeSet<_>>() {
-            client.alter_configs(&broker_resource(id), &change, false).await?;
+            client.alter_configs(&Resource::broker(id), &change, false).await?;
         }
         print_line(&format!("The replica-alter-dir throttle limit was set to {rate} B/s"))?;
     }
-    let rejected = client.reassign_with(&targets, !args.disallow_replication_factor_change).await?;
+    let rejected = client.reassign(&targets, !args.disallow_replication_factor_change).await?;
     if !rejected.is_empty() {
-        let rejected = rejected.into_iter().map(|(topic, partition, e)| ((topic, partition), e)).collect();
         return Err(rejection("Error reassigning partition(s):", &rejected));
     }
     let s = plural(targets.len());
@@ -306,10 +304,9 @@ async fn clear_throttles(client: &mut Client, plan: &ReassignmentPlan) -> Result
 
 /// Returns the replicas of all partitions of `topics`, which must exist.
 fn current_replicas<'a>(metadata: &Metadata, topics: impl Iterator<Item = &'a String>) -> Result<Replicas, CliError> {
-    let known: BTreeMap<_, _> = metadata.valid_topics().map(|topic| (&topic.name, topic)).collect();
     let mut replicas = Replicas::new();
     for name in topics.collect::<BTreeSet<_>>() {
-        let topic = known.get(name).ok_or_else(|| unknown_partition(format!("Topic {name} not found.")))?;
+        let topic = metadata.topic(name).map_err(|_| unknown_partition(format!("Topic {name} not found.")))?;
         replicas.extend(topic.partitions.iter().map(|p| ((name.clone(), p.index), p.replicas.clone())));
     }
     Ok(replicas)
@@ -328,7 +325,7 @@ fn error(message: impl Display) -> CliError {
 }
 
 fn unknown_partition(message: String) -> CliError {
-    error(errors::exception(&ApiError { message: Some(message), ..ErrorCode::UnknownTopicOrPartition.into() }))
+    error(errors::exception(&ApiError::new(ErrorCode::UnknownTopicOrPartition, message)))
 }
 
 fn rejection(heading: &str, rejected: &BTreeMap<TopicPartition, ApiError>) -> CliError {

@@ -88,16 +88,13 @@ impl Loads {
     /// their last partitions to members with less. Returns whether the result is balanced.
     fn balance_homogeneous(&mut self, owners: &mut Owners) -> bool {
         let Some(min_share) = owners.len().checked_div(self.counts.len()) else { return true };
-        let mut with_one_more = owners.len() % self.counts.len();
+        let with_one_more = owners.len() % self.counts.len();
         // The most loaded members get the extra partitions, which minimizes movement.
         let mut order: Vec<usize> = (0..self.counts.len()).collect();
         order.sort_by_key(|member| std::cmp::Reverse(self.counts[*member]));
         let mut shares = vec![min_share; self.counts.len()];
-        for member in order {
-            if with_one_more > 0 {
-                shares[member] += 1;
-                with_one_more -= 1;
-            }
+        for member in order.into_iter().take(with_one_more) {
+            shares[member] += 1;
         }
         let mut receivers: Vec<usize> =
             (0..shares.len()).rev().filter(|member| self.counts[*member] < shares[*member]).collect();

@@ -190,7 +190,7 @@ impl ConsumerFixture {
 
     pub fn member(&mut self, member_id: &str) -> Option<ConsumerMemberSummary> {
         let summary = self.with(|group, view| group.summary(view));
-        summary.members.into_iter().find(|member| member.member_id == member_id)
+        summary.members.into_iter().find(|member| member.record.member_id == member_id)
     }
 
     pub fn state(&self) -> &'static str {

@@ -9,6 +9,7 @@
 //! log.
 
 pub(crate) mod batch;
+mod old_format;
 mod opened;
 pub(crate) mod replay;
 pub(crate) mod snapshots;
@@ -19,22 +20,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_env::fs::Disk;
-use chronik_env::net::BoxFuture;
-use chronik_metadata::Image;
-use chronik_metadata::image::Fingerprint;
 use chronik_metadata::snapshot::SnapshotError;
-use chronik_metadata::timeline::Timeline;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use chronik_raft::MemberId;
-use chronik_storage::{LastShutdown, LogReader};
-use tokio::sync::{mpsc, oneshot, watch};
+use chronik_storage::LastShutdown;
+use tokio::sync::oneshot;
 
-use crate::log::published::PublishedState;
-use crate::log::{
-    BarrierError, LeaderInfo, MemberProgress, MetadataLog, NotCommitted, Proposal, ProposeError, TransferError,
-};
-use crate::metrics::QuorumMetrics;
+pub use crate::log::published::LocalLog;
+use crate::log::{BarrierError, NotCommitted, Proposal, TransferError};
 pub use batch::BatchError;
+pub use old_format::OldFormat;
 pub use opened::OpenedLog;
 pub(crate) use replay::RecoveredLog;
 
@@ -303,148 +298,4 @@ pub(crate) enum LogCommand {
     Transfer { to: BrokerId, reply: oneshot::Sender<Result<(), TransferError>> },
     Fail(String),
     Close(oneshot::Sender<()>),
-}
-
-/// A handle to the running metadata log. See [`MetadataLog`].
-pub struct LocalLog {
-    published: Arc<PublishedState>,
-    commands: mpsc::Sender<LogCommand>,
-}
-
-impl LocalLog {
-    /// Delivers a Raft message from another member. The message is dropped if the queue is full, which Raft tolerates
-    /// like any network loss.
-    pub fn receive(&self, message: Bytes) {
-        let _ = self.commands.try_send(LogCommand::Receive(message));
-    }
-
-    /// Returns whether the log has neither failed nor been closed.
-    pub fn is_running(&self) -> bool {
-        !self.commands.is_closed() && !self.published.has_failed()
-    }
-
-    /// Returns whether the leader has shown that this node lost entries that it had acknowledged. The log has then
-    /// failed. Closing it records the loss, so that it cannot be opened again.
-    pub fn has_lost_entries(&self) -> bool {
-        self.published.lost_log_end().is_some()
-    }
-
-    /// Waits until [`LocalLog::has_lost_entries`] is true.
-    pub async fn wait_for_lost_entries(&self) {
-        // The failure notifies the subscribers. The wait cannot fail, because `self.published` holds the sender.
-        let _ = self.published.subscribe_leader().wait_for(|_| self.has_lost_entries()).await;
-    }
-
-    /// Reports whether a snapshot message was sent completely to the member `to`.
-    pub fn on_snapshot_sent(&self, to: MemberId, is_sent: bool) {
-        // If the queue is full, the Raft engine never learns the result of this snapshot transfer. Replication to that
-        // follower can then stay paused until leadership changes.
-        let _ = self.commands.try_send(LogCommand::SnapshotSent { to, is_sent });
-    }
-
-    /// Sends a command to the log task and waits for its response. Resolves to `fallback` if the command cannot be
-    /// queued or is dropped.
-    fn request<T: Send + 'static>(
-        &self,
-        command: impl FnOnce(oneshot::Sender<T>) -> LogCommand,
-        fallback: T,
-    ) -> BoxFuture<'static, T> {
-        let (reply, response) = oneshot::channel();
-        let is_queued = self.commands.try_send(command(reply)).is_ok();
-        Box::pin(async move { if is_queued { response.await.unwrap_or(fallback) } else { fallback } })
-    }
-}
-
-impl MetadataLog for LocalLog {
-    fn propose(&self, proposal: Proposal) -> BoxFuture<'static, Result<(), NotCommitted>> {
-        let (reply, result) = oneshot::channel();
-        let rejection = match self.commands.try_send(LogCommand::Propose { proposal, reply }) {
-            Ok(()) => None,
-            Err(mpsc::error::TrySendError::Full(_)) => Some(ProposeError::Busy),
-            Err(mpsc::error::TrySendError::Closed(_)) => Some(ProposeError::Closed),
-        };
-        Box::pin(async move {
-            match rejection {
-                Some(error) => Err(error.into()),
-                None => result.await.unwrap_or(Err(ProposeError::OutcomeUnknown.into())),
-            }
-        })
-    }
-
-    fn read_barrier(&self) -> BoxFuture<'static, Result<Offset, BarrierError>> {
-        self.request(LogCommand::Read, Err(BarrierError::NoController))
-    }
-
-    fn image(&self) -> Arc<Image> {
-        self.published.image()
-    }
-
-    fn cluster_image(&self) -> Arc<Image> {
-        self.published.cluster_image()
-    }
-
-    fn subscribe(&self) -> watch::Receiver<Arc<Image>> {
-        self.published.subscribe()
-    }
-
-    fn subscribe_cluster(&self) -> watch::Receiver<Arc<Image>> {
-        self.published.subscribe_cluster()
-    }
-
-    fn subscribe_leader(&self) -> watch::Receiver<LeaderInfo> {
-        self.published.subscribe_leader()
-    }
-
-    fn progress(&self) -> Vec<MemberProgress> {
-        self.published.progress()
-    }
-
-    fn fingerprint(&self) -> Option<Fingerprint> {
-        self.published.fingerprint()
-    }
-
-    fn timeline(&self) -> Arc<Timeline> {
-        self.published.timeline()
-    }
-
-    fn election_reason(&self) -> String {
-        self.published.election_reason.lock().clone()
-    }
-
-    fn mark_failed(&self, reason: String) {
-        // If the queue is full, this command to mark the metadata log as failed is dropped. It is sent again the next
-        // time that this node's metadata hash is found to differ from the majority's.
-        let _ = self.commands.try_send(LogCommand::Fail(reason));
-    }
-
-    fn transfer(&self, to: BrokerId) -> BoxFuture<'static, Result<(), TransferError>> {
-        self.request(|reply| LogCommand::Transfer { to, reply }, Err(TransferError::NotLeader))
-    }
-
-    fn metrics(&self) -> &QuorumMetrics {
-        self.published.metrics()
-    }
-
-    fn reader(&self) -> LogReader {
-        self.published.reader()
-    }
-
-    fn has_failed(&self) -> bool {
-        self.published.has_failed()
-    }
-
-    fn take_disk_full_free_bytes(&self) -> Option<u64> {
-        self.published.take_disk_full_free_bytes()
-    }
-
-    fn close(&self) -> BoxFuture<'static, ()> {
-        let commands = self.commands.clone();
-        Box::pin(async move {
-            let (done, closed) = oneshot::channel();
-            if commands.send(LogCommand::Close(done)).await.is_ok() {
-                // An error is ignored because it means that the metadata log task has already stopped.
-                let _ = closed.await;
-            }
-        })
-    }
 }

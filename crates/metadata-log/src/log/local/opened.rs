@@ -41,30 +41,20 @@ fn open(
     now_ms: i64,
 ) -> Result<(QuorumStateFile, RecoveredLog), OpenError> {
     let state_file = QuorumStateFile::open(location)?;
-    let recovered = recover(location, options, state_file.state(), now_ms)?;
+    let recovered = match state_file.state() {
+        Some(state) => disk::open(location, options, state, now_ms)?,
+        None => replay::open(location, options, now_ms)?,
+    };
+    // A member of a multi-node quorum may have voted. Without its `quorum-state` file it could vote twice in the same
+    // epoch.
+    if state_file.state().is_none() && recovered.image.quorum().count() > 1 {
+        return Err(QuorumStateError::Missing(location.dir.clone()).into());
+    }
     let epoch = recovered.image.epoch().max(recovered.log.latest_epoch());
     if epoch > MAX_EPOCH {
         return Err(OpenError::InvalidEpoch { dir: location.dir.clone(), epoch });
     }
     Ok((state_file, recovered))
-}
-
-fn recover(
-    location: &LogLocation,
-    options: &LocalOptions,
-    state: Option<QuorumState>,
-    now_ms: i64,
-) -> Result<RecoveredLog, OpenError> {
-    let Some(state) = state else {
-        let recovered = replay::open(location, options, now_ms)?;
-        // A member of a multi-node quorum may have voted. Without its `quorum-state` file it could vote twice in the
-        // same epoch.
-        return match recovered.image.quorum().count() {
-            0 | 1 => Ok(recovered),
-            _ => Err(QuorumStateError::Missing(location.dir.clone()).into()),
-        };
-    };
-    disk::open(location, options, state, now_ms)
 }
 
 impl OpenedLog {
@@ -88,8 +78,8 @@ impl OpenedLog {
         is_missing().map_err(OpenError::io(&dir))
     }
 
-    /// Makes the metadata log and its quarantined copy, which contain credentials, inaccessible to other users. Earlier
-    /// versions of Chronik and restored backups can leave them readable. A failure is logged.
+    /// Makes the metadata log and its quarantined copy, which contain credentials, inaccessible to other users. A
+    /// restored backup can leave them readable. A failure is logged.
     pub fn make_private(disk: &dyn Disk, data_dir: &Path) {
         for dir in [data_dir.join(DIRECTORY), data_dir.join(format!("{DIRECTORY}.damaged"))] {
             if let Err(error) = disk.make_private(&dir)

@@ -13,12 +13,13 @@ use chronik_metadata::{Image, entry};
 use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::types::Offset;
 use chronik_raft::RestoredState;
-use chronik_storage::{CORRUPT_RANGES_FILE, CheckpointedOffsets, Log, LogOptions, ReadError, RecoveryReport};
+use chronik_storage::{
+    CORRUPT_RANGES_FILE, CheckpointedOffsets, FileCache, Log, LogOptions, ReadError, RecoveryReport,
+};
 
 use super::batch::{self, BatchError, VerifiedBatch};
 use super::snapshots;
 use super::{LocalOptions, LogLocation, META_TOPIC_ID, OpenError, SinceSnapshot};
-use crate::log::context::MAX_SNAPSHOT_SCALE;
 
 /// The metadata log and its state after recovery.
 pub(crate) struct RecoveredLog {
@@ -44,18 +45,10 @@ pub(super) fn open(location: &LogLocation, options: &LocalOptions, now_ms: i64) 
     let mut image = snapshots::load_latest(location)?.unwrap_or_default();
     let snapshot_end = image.offset() + 1;
     let (log, recovery) = open_checked(location, options, snapshot_end, false, now_ms)?;
-    let mut has_legacy_entries = false;
     let mut timeline = Timeline::default();
-    let mut since_snapshot = read_batches(location, &log, snapshot_end, &mut |batch, expected| {
-        has_legacy_entries |= apply(&mut image, &mut timeline, batch, expected, log.log_end_offset())?;
-        Ok(())
+    let since_snapshot = read_batches(location, &log, snapshot_end, &mut |batch, expected| {
+        apply(&mut image, &mut timeline, batch, expected, log.log_end_offset())
     })?;
-    if has_legacy_entries {
-        // The old data directory format 1 spreads one atomic change over several offsets. Forcing a snapshot replaces
-        // those log entries.
-        since_snapshot.entries =
-            since_snapshot.entries.max(options.snapshot_entries.saturating_mul(MAX_SNAPSHOT_SCALE));
-    }
     Ok(RecoveredLog { log, image, timeline, since_snapshot, recovery, restored: None })
 }
 
@@ -154,16 +147,14 @@ fn open_log(
     let checkpointed = CheckpointedOffsets { log_start_offset: snapshot_end, recovery_point };
     let disk = Arc::clone(&location.disk);
     let dir = location.dir.clone();
-    Ok(Log::open(disk, dir, META_TOPIC_ID, log_options, checkpointed, options.start, now_ms, BlockPool::default())?)
+    let cache = FileCache::new(disk, BlockPool::default());
+    Ok(Log::open_in(&cache, dir, META_TOPIC_ID, log_options, checkpointed, options.start, now_ms)?)
 }
 
 /// Fails if recovery truncated data that had been flushed. A torn tail was never acknowledged and is not an error.
 fn check_truncated_data(location: &LogLocation, log: &Log) -> Result<(), OpenError> {
-    if !location.disk.exists(&location.dir).map_err(OpenError::io(&location.dir))? {
-        return Ok(());
-    }
     let end = log.log_end_offset();
-    for name in location.disk.names(&location.dir).map_err(OpenError::io(&location.dir))? {
+    for name in snapshots::list_files(location).map_err(OpenError::io(&location.dir))? {
         if name.contains(".cut-") {
             let file = location.dir.join(name);
             let bytes = read_file(&*location.disk, &file, MAX_TRUNCATED_FILE_BYTES).map_err(OpenError::io(&file))?;
@@ -217,15 +208,14 @@ pub(crate) fn read_batches(
     Ok(SinceSnapshot { entries: (next - from) as u64, bytes: total_bytes })
 }
 
-/// Applies a batch that must start at offset `expected`. Returns whether any of its entries uses the encoding of the
-/// old data directory format 1, which stores a single metadata record at each offset.
+/// Applies a batch that must start at offset `expected`.
 fn apply(
     image: &mut Image,
     timeline: &mut Timeline,
     batch: &VerifiedBatch,
     expected: Offset,
     log_end: Offset,
-) -> Result<bool, BatchError> {
+) -> Result<(), BatchError> {
     batch.check_position(expected, image.epoch())?;
     let epoch = batch.header.partition_leader_epoch;
     let values = batch.values()?;
@@ -237,7 +227,7 @@ fn apply(
         timeline.replay(image, offset, batch.header.max_timestamp, &records, log_end);
         image.apply(offset, epoch, &records);
     }
-    Ok(values.iter().any(|(_, value)| entry::is_bare_record(value)))
+    Ok(())
 }
 
 fn read_error(location: &LogLocation, offset: Offset, error: ReadError) -> OpenError {

@@ -5,9 +5,8 @@
 //! always complete.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use chronik_env::fs::{File, OpenMode, read_file};
+use chronik_env::fs::{OpenMode, read_file};
 use chronik_metadata::{Image, snapshot};
 use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::{ChangeError, Log};
@@ -20,7 +19,7 @@ const TMP_SUFFIX: &str = ".checkpoint.tmp";
 /// been reset to start at the snapshot's end offset.
 const RECEIVED_SUFFIX: &str = ".checkpoint.received";
 /// The maximum size of a snapshot that can be loaded, in bytes.
-const MAX_BYTES: u64 = 16 << 30;
+pub(super) const MAX_BYTES: u64 = 16 << 30;
 
 /// The identity of a snapshot: its exclusive end offset and the epoch of its last entry. Newer snapshots compare as
 /// greater.
@@ -39,7 +38,7 @@ impl SnapshotId {
         format!("{:020}-{:010}{SUFFIX}", self.end_offset, self.epoch)
     }
 
-    fn parse(name: &str) -> Option<Self> {
+    pub fn parse(name: &str) -> Option<Self> {
         let (end_offset, epoch) = name.strip_suffix(SUFFIX)?.split_once('-')?;
         let id = SnapshotId { end_offset: end_offset.parse().ok()?, epoch: epoch.parse().ok()? };
         (id.file_name() == name).then_some(id)
@@ -47,7 +46,7 @@ impl SnapshotId {
 }
 
 /// Returns the file names in the log directory, or an empty list if the directory does not exist.
-fn list_files(location: &LogLocation) -> std::io::Result<Vec<String>> {
+pub(super) fn list_files(location: &LogLocation) -> std::io::Result<Vec<String>> {
     if location.disk.exists(&location.dir)? { location.disk.names(&location.dir) } else { Ok(Vec::new()) }
 }
 
@@ -96,16 +95,10 @@ fn write_to(location: &LogLocation, image: &Image, tmp_path: &Path, id: Snapshot
     let file = location.disk.open(tmp_path, OpenMode::Create)?;
     file.set_len(0)?;
     let mut position = 0;
-    snapshot::encode_to(image, |chunk| write_chunk(&file, chunk, &mut position))?;
+    snapshot::encode_to(image, |chunk| file.write_all_at(&[chunk], position).map(|()| position += chunk.len() as u64))?;
     file.sync_data()?;
     location.disk.rename(tmp_path, &location.dir.join(id.file_name()))?;
     dir.sync()
-}
-
-fn write_chunk(file: &Arc<dyn File>, chunk: &[u8], position: &mut u64) -> std::io::Result<()> {
-    file.write_all_at(&[chunk], *position)?;
-    *position += chunk.len() as u64;
-    Ok(())
 }
 
 /// Durably stores a snapshot from another node under a staging name until [`promote_received`] is called. Blocks on
@@ -114,7 +107,7 @@ pub(crate) fn stage_received(location: &LogLocation, id: SnapshotId, bytes: &[u8
     let dir = location.disk.open_dir(&location.dir)?;
     let file = location.disk.open(&staged_path(location, id), OpenMode::Create)?;
     file.set_len(0)?;
-    write_chunk(&file, bytes, &mut 0)?;
+    file.write_all_at(&[bytes], 0)?;
     file.sync_data()?;
     dir.sync()
 }

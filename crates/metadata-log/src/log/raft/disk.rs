@@ -165,7 +165,7 @@ pub(super) fn decode_entry(value: &[u8]) -> Result<Vec<Record>, entry::EntryErro
 /// Writes the batches in order, flushes them, and then durably records the new log end offset. Blocks on disk I/O.
 ///
 /// The recorded offset never exceeds the durable log, so a crash never looks like a loss. The caller acknowledges the
-/// entries afterward, so a loss never looks like a torn tail (decision 0045).
+/// entries afterward, so a loss never looks like a torn tail (`docs/decisions/quorum.md`).
 pub(super) fn store(
     location: &LogLocation,
     state_file: &QuorumStateFile,

@@ -133,7 +133,7 @@ impl Driver {
             false => Origin::Started,
         };
         let engine = Engine::new(engine_options, restored, env.random.next_u64());
-        let fingerprints = Fingerprints::new(&published.image());
+        let fingerprints = Fingerprints::new(Arc::clone(&env.tasks), Arc::clone(published));
         // ReadIndex request IDs start at a random value, because responses to requests from before a restart may still
         // arrive.
         let last_read = env.random.next_u64();
@@ -167,7 +167,7 @@ impl Driver {
         if self.is_sole_member() {
             self.engine.campaign();
         }
-        let done = loop {
+        let done = 'running: loop {
             self.process_effects();
             let command = tokio::select! {
                 biased;
@@ -191,25 +191,13 @@ impl Driver {
                 }
                 command = inbox.recv() => command,
             };
-            let Some(mut command) = command else { break None };
-            let mut remaining = MAX_COMMANDS_PER_ROUND;
-            let closing = loop {
-                if let LogCommand::Close(done) = command {
-                    break Some(done);
+            let Some(command) = command else { break None };
+            let queued = std::iter::from_fn(|| inbox.try_recv().ok()).take(MAX_COMMANDS_PER_ROUND);
+            for command in std::iter::once(command).chain(queued) {
+                match command {
+                    LogCommand::Close(done) => break 'running Some(done),
+                    command => self.handle_command(command),
                 }
-                self.handle_command(command);
-                remaining -= 1;
-                match inbox.try_recv() {
-                    Ok(next) if remaining > 0 => command = next,
-                    Ok(next) => {
-                        self.handle_command(next);
-                        break None;
-                    }
-                    Err(_) => break None,
-                }
-            };
-            if closing.is_some() {
-                break closing;
             }
         };
         inbox.close();
@@ -292,7 +280,7 @@ impl Driver {
             return Err(TransferError::NotLeader);
         }
         let image = self.cx.published.image();
-        let voter = image.quorum().find(|member| member.node_id() == to && member.role == QuorumMember::VOTER);
+        let voter = image.voters().find(|voter| voter.node_id() == to);
         self.engine.transfer(voter.ok_or(TransferError::NotAVoter(to))?.member_id);
         Ok(())
     }
@@ -319,7 +307,7 @@ impl Driver {
         self.cx
             .published
             .set_progress(self.cx.env.clock.wall_ms(), self.engine.progress().into_iter().map(to_member_progress));
-        self.fingerprints.tick(self.tick, &*self.cx.env.tasks, &self.cx.published);
+        self.fingerprints.tick(self.tick);
         // Drops the ReadIndex requests whose callers have stopped waiting. They would otherwise accumulate while the
         // metadata image is not advancing.
         self.reads.retain(|_, read| !read.reply.is_closed());
@@ -434,16 +422,8 @@ impl Driver {
                     }
                     self.committed.drain(..(last - next + 1) as usize);
                     let Some(PendingProposal { proposal, reply }) = self.pending_proposals.pop_front() else { break };
-                    let tasks = &*self.cx.env.tasks;
-                    let published = &self.cx.published;
-                    self.fingerprints.on_proposal_committed(
-                        &image,
-                        proposal.epoch,
-                        &proposal.entries,
-                        tasks,
-                        published,
-                    );
-                    published.add_events(timeline::proposal_events(&image, now_ms, &proposal.entries));
+                    self.fingerprints.on_proposal_committed(&image, &proposal);
+                    self.cx.published.add_events(timeline::proposal_events(&image, now_ms, &proposal.entries));
                     image = proposal.image;
                     self.cx.published.publish(Arc::clone(&image));
                     let _ = reply.send(Ok(()));
@@ -461,7 +441,7 @@ impl Driver {
                     };
                     self.cx.published.add_events(timeline::events(&image, entry.offset, now_ms, &records));
                     Arc::make_mut(&mut image).apply(entry.offset, entry.epoch, &records);
-                    self.fingerprints.on_entry_applied(&image, &*self.cx.env.tasks, &self.cx.published);
+                    self.fingerprints.on_entry_applied(&image);
                 }
             }
         }

@@ -1,5 +1,5 @@
 //! Reads and writes the `quorum-state` file, which stores the Raft state that must survive a crash, and the evidence by
-//! which a member detects that it has lost part of its log (decision 0045).
+//! which a member detects that it has lost part of its log (`docs/decisions/quorum.md`).
 //!
 //! The file is written after every flush of the log, so it is overwritten in place. It has two slots, which are written
 //! alternately, so that a failed write leaves the previous state intact. Each slot is text that is padded with
@@ -16,8 +16,6 @@
 //! file.id=81       the identity of this file, which differs in a copy; 0 if the file system has none
 //! checksum=0a1b2c3d
 //! ```
-//!
-//! A file of version 1 has only `version`, `epoch`, `voted.for` and `commit.end`. The first write replaces it.
 
 use std::io;
 use std::path::PathBuf;
@@ -32,7 +30,7 @@ use parking_lot::Mutex;
 
 use crate::log::local::LogLocation;
 
-const FILE_NAME: &str = "quorum-state";
+pub(crate) const FILE_NAME: &str = "quorum-state";
 /// The size of a slot. It is one page, so that writing one slot does not rewrite the other.
 const SLOT_BYTES: usize = 4096;
 
@@ -53,8 +51,8 @@ pub enum QuorumStateError {
     Malformed {
         /// The file's path.
         file: PathBuf,
-        /// The key that is missing or invalid in the `quorum-state` file. This is `checksum` if the file has no intact
-        /// slot.
+        /// The key that is missing or invalid in the `quorum-state` file. This is `checksum` if the file is truncated
+        /// or has no intact slot.
         key: &'static str,
     },
     /// The file is missing from this directory although the log lists several quorum members.
@@ -79,7 +77,7 @@ pub(crate) struct QuorumStateFile(Arc<Mutex<Slots>>);
 
 struct Slots {
     location: LogLocation,
-    /// The open file, or `None` if it is missing or has version 1.
+    /// The open file, or `None` if it is missing.
     file: Option<Arc<dyn File>>,
     state: Option<QuorumState>,
     /// The number of the latest write.
@@ -124,10 +122,8 @@ impl QuorumStateFile {
         read_exact_at(&*file, &mut bytes, 0).map_err(io_error)?;
         let Slot { mut state, sequence, file_id } =
             decode(&bytes).map_err(|key| QuorumStateError::Malformed { file: path.clone(), key })?;
-        if bytes.len() == 2 * SLOT_BYTES {
-            slots.is_copy = file_id != file.identity().unwrap_or(0);
-            slots.file = Some(file);
-        }
+        slots.is_copy = file_id != file.identity().unwrap_or(0);
+        slots.file = Some(file);
         if is_injected(Fault::LossyVoterVotes) {
             (state.log_end, slots.is_copy) = (Offset(0), false);
         }
@@ -193,7 +189,7 @@ impl Slots {
         Ok(())
     }
 
-    /// Atomically creates or replaces the file, with `state` in both slots.
+    /// Atomically creates the file, with `state` in both slots.
     fn create(&mut self, state: &QuorumState) -> io::Result<()> {
         let LogLocation { disk, dir } = &self.location;
         disk.create_dir_all(dir)?;
@@ -226,19 +222,18 @@ fn encode(state: &QuorumState, sequence: u64, file_id: u64) -> Vec<u8> {
 /// Returns the newest intact slot of a file. An error is the key that is missing or invalid.
 fn decode(bytes: &[u8]) -> Result<Slot, &'static str> {
     if bytes.len() < 2 * SLOT_BYTES {
-        // The keys that version 1 lacks get their "unknown" values.
-        return parse(&format!("{}\nsequence=0\nlog.end=0\nmember.id=0\nfile.id=0", String::from_utf8_lossy(bytes)), 1);
+        return Err("checksum");
     }
     let intact = bytes.chunks(SLOT_BYTES).filter_map(checksummed::decode);
-    let slots = intact.map(|lines| parse(lines, 2)).collect::<Result<Vec<_>, _>>()?;
+    let slots = intact.map(parse).collect::<Result<Vec<_>, _>>()?;
     slots.into_iter().max_by_key(|slot| slot.sequence).ok_or("checksum")
 }
 
-fn parse(lines: &str, version: i64) -> Result<Slot, &'static str> {
+fn parse(lines: &str) -> Result<Slot, &'static str> {
     let value = |key: &str| lines.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
     let signed = |key: &'static str| value(key).and_then(|value| value.parse::<i64>().ok()).ok_or(key);
     let unsigned = |key: &'static str| value(key).and_then(|value| value.parse::<u64>().ok()).ok_or(key);
-    if signed("version")? != version {
+    if signed("version")? != 2 {
         return Err("version");
     }
     let vote = Vote {
@@ -294,28 +289,20 @@ mod tests {
     }
 
     #[test]
-    fn version_1_is_read_and_upgraded() {
-        let (disk, _) = written(1);
-        let file = open_with(&disk, b"version=1\nepoch=7\nvoted.for=3\ncommit.end=1042\n").expect("the file is valid");
-        assert_eq!(
-            (file.state(), file.is_copy()),
-            (Some(QuorumState { log_end: Offset(0), member_id: 0, ..STATE }), false)
-        );
-        file.write(STATE).expect("no disk fault is injected");
-        assert_eq!(open(&disk).expect("the file is valid").state(), Some(STATE));
-    }
-
-    #[test]
     fn malformed_file_is_rejected() {
         let (disk, _) = written(1);
-        for bad in [
-            "",
-            "version=2\nepoch=1\ncommit.end=1\n",
-            "version=1\nepoch=x\ncommit.end=1\n",
-            "version=1\nepoch=1\n",
-            "version=1\nepoch=1\nvoted.for=me\ncommit.end=1\n",
+        let in_slots = |lines: &str| format!("{:\n<SLOT_BYTES$}", checksummed::encode(lines)).repeat(2).into_bytes();
+        for (bad, expected) in [
+            (Vec::new(), "checksum"),
+            (encode(&STATE, 0, 0), "checksum"),
+            (b"version=1\nepoch=1\ncommit.end=1\n".to_vec(), "checksum"),
+            (in_slots("version=3\nepoch=1\ncommit.end=1\n"), "version"),
+            (in_slots("version=2\nepoch=x\ncommit.end=1\n"), "epoch"),
+            (in_slots("version=2\nepoch=1\n"), "commit.end"),
+            (in_slots("version=2\nepoch=1\nvoted.for=me\ncommit.end=1\n"), "voted.for"),
         ] {
-            assert!(matches!(open_with(&disk, bad.as_bytes()), Err(QuorumStateError::Malformed { .. })), "{bad:?}");
+            let error = open_with(&disk, &bad).err();
+            assert!(matches!(error, Some(QuorumStateError::Malformed { key, .. }) if key == expected), "{error:?}");
         }
     }
 

@@ -4,14 +4,15 @@
 
 use bytes::BufMut;
 use chronik_protocol::MAX_STRING_BYTES;
+use chronik_protocol::messages::{GroupMetadataKey, OffsetCommitKey, TransactionLogKey};
 
 use super::{Source, SystemTopic};
 use crate::image::{CommittedOffset, Image, PartitionSet, TransactionalId};
 use crate::record::GroupRecord;
 
-const TRANSACTION_KEY: i16 = 0;
-const OFFSET_KEY: i16 = 1;
-const GROUP_KEY: i16 = 2;
+const TRANSACTION_KEY: i16 = TransactionLogKey::RECORD_TYPE;
+const OFFSET_KEY: i16 = OffsetCommitKey::RECORD_TYPE;
+const GROUP_KEY: i16 = GroupMetadataKey::RECORD_TYPE;
 /// The names of the transaction states, in order of their numbers in Kafka's records.
 const TRANSACTION_STATES: [&str; 6] =
     ["Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort"];

@@ -12,12 +12,11 @@ use crate::record::Deletion;
 /// Changing this limit needs a new feature level, because all nodes must retain the same tombstones.
 const MAX_TOMBSTONE_BYTES: usize = 64 * 1024;
 
-/// The offset counters, the tombstones and the index of one system topic. The default value is disabled and ignores
-/// all changes.
-#[derive(Clone, Default)]
+/// The offset counters, the tombstones and the index of one system topic.
+#[derive(Clone)]
 pub(in crate::image) struct SystemLog {
-    /// The end offset of each partition, or `None` if the feature level does not include the system topics.
-    ends: Option<Arc<[i64; SYSTEM_PARTITIONS]>>,
+    /// The end offset of each partition.
+    ends: Arc<[i64; SYSTEM_PARTITIONS]>,
     /// The existing group IDs or transactional IDs by partition.
     ids: OrdSet<(usize, Arc<str>)>,
     tombstones: OrdMap<usize, Arc<Tombstones>>,
@@ -31,17 +30,15 @@ struct Tombstones {
     bytes: usize,
 }
 
-impl SystemLog {
-    /// Creates an enabled log for the existing IDs. The caller must then assign offsets to their keys.
-    pub fn enabled(ids: &mut dyn Iterator<Item = &Arc<str>>) -> Self {
-        let ids = ids.map(|id| (partition_of(id), Arc::clone(id))).collect();
-        SystemLog { ends: Some(Arc::new([0; SYSTEM_PARTITIONS])), ids, tombstones: OrdMap::new() }
+impl Default for SystemLog {
+    fn default() -> Self {
+        SystemLog { ends: Arc::new([0; SYSTEM_PARTITIONS]), ids: OrdSet::new(), tombstones: OrdMap::new() }
     }
+}
 
+impl SystemLog {
     pub fn add_id(&mut self, id: &Arc<str>) {
-        if self.ends.is_some() {
-            self.ids.insert((partition_of(id), id.clone()));
-        }
+        self.ids.insert((partition_of(id), id.clone()));
     }
 
     pub fn remove_id(&mut self, id: &Arc<str>) {
@@ -54,8 +51,7 @@ impl SystemLog {
     }
 
     fn allocate(&mut self, partition: usize, count: usize) -> i64 {
-        let Some(ends) = &mut self.ends else { return 0 };
-        let end = &mut Arc::make_mut(ends)[partition];
+        let end = &mut Arc::make_mut(&mut self.ends)[partition];
         std::mem::replace(end, end.saturating_add(count as i64))
     }
 
@@ -73,10 +69,8 @@ impl SystemLog {
     }
 
     fn delete(&mut self, partition: usize, id: &str, topic: &str, partitions: Vec<i32>) {
-        if self.ends.is_some() {
-            let first_offset = self.allocate(partition, partitions.len().max(1));
-            self.retain(partition, Deletion { first_offset, id: id.into(), topic: topic.into(), partitions });
-        }
+        let first_offset = self.allocate(partition, partitions.len().max(1));
+        self.retain(partition, Deletion { first_offset, id: id.into(), topic: topic.into(), partitions });
     }
 
     /// Adds a deletion to a partition, and drops the oldest ones above [`MAX_TOMBSTONE_BYTES`].
@@ -93,14 +87,14 @@ impl SystemLog {
 
     /// Replaces the end offset and the tombstones of a partition.
     pub fn restore(&mut self, partition: usize, end_offset: i64, tombstones: &[Deletion]) {
-        let Some(end) = self.ends.as_mut().and_then(|ends| Arc::make_mut(ends).get_mut(partition)) else { return };
+        let Some(end) = Arc::make_mut(&mut self.ends).get_mut(partition) else { return };
         *end = end_offset;
         self.tombstones.remove(&partition);
         tombstones.iter().for_each(|deletion| self.retain(partition, deletion.clone()));
     }
 
     pub fn end_offset(&self, partition: usize) -> i64 {
-        self.ends.as_ref().and_then(|ends| ends.get(partition)).copied().unwrap_or(0)
+        self.ends.get(partition).copied().unwrap_or(0)
     }
 
     /// Returns the IDs in a partition in ascending order.

@@ -1,4 +1,5 @@
-//! `__consumer_offsets` and `__transaction_state` as compacted, read-only views of a metadata image (decision 0054).
+//! `__consumer_offsets` and `__transaction_state` as compacted, read-only views of a metadata image
+//! (`docs/decisions/groups.md`).
 //!
 //! Applying a change to a key gives it the next offset of its partition. Records are encoded only when they are read.
 
@@ -12,7 +13,6 @@ pub(super) use self::log::SystemLog;
 pub use self::read::SystemPartition;
 use super::topics::Topics;
 use super::{CommittedOffset, Image, Topic, TransactionalId};
-use crate::feature_level::Feature;
 use crate::record::{Deletion, GroupRecord, Record, SystemPartitionRecord};
 
 /// The number of partitions of each system topic.
@@ -95,9 +95,9 @@ pub(super) fn topic_name(topics: &Topics, id: TopicId) -> Option<&str> {
 }
 
 impl Image {
-    /// Returns the system topics, which exist once the feature level includes them.
+    /// Returns the system topics.
     pub fn system_topics(&self) -> impl Iterator<Item = SystemTopic> {
-        SystemTopic::ALL.into_iter().filter(|_| self.supports(Feature::SystemTopics))
+        SystemTopic::ALL.into_iter()
     }
 
     /// Returns the system topic with this name.
@@ -120,51 +120,21 @@ impl Image {
         self.topic_by_id(id).map(Into::into).or_else(|| self.system_topic_by_id(id).map(Into::into))
     }
 
-    /// Sets the feature level. If the system topics start to exist, their keys get offsets in canonical order, which is
-    /// the same on every node.
-    pub(super) fn set_feature_level(&mut self, level: u32) {
-        let had_system_topics = self.supports(Feature::SystemTopics);
-        self.feature_level = level;
-        if !self.supports(Feature::SystemTopics) {
-            (self.groups.system_log, self.transactions.system_log) = Default::default();
-        } else if !had_system_topics {
-            self.topics_version = self.offset;
-            self.groups.enable_system_log();
-            self.transactions.enable_system_log();
-            for topic in SystemTopic::ALL {
-                for partition in 0..SYSTEM_PARTITIONS {
-                    let mut offsets = 0..;
-                    self.assign_system_offsets(topic, partition, &mut offsets).restore(partition, offsets.start, &[]);
-                }
-            }
-        }
-    }
-
     pub(super) fn restore_system_partition(&mut self, r: &SystemPartitionRecord) {
         let Some(topic) = self.system_topic(&r.topic) else { return };
         let partition = r.partition as usize;
         let mut offsets = r.offsets.iter().copied();
-        self.assign_system_offsets(topic, partition, &mut offsets).restore(partition, r.end_offset, &r.tombstones);
-    }
-
-    /// Gives the next of `offsets` to each key of a partition, in the order of [`Image::for_each_system_value`].
-    /// Returns the topic's log.
-    fn assign_system_offsets(
-        &mut self,
-        topic: SystemTopic,
-        partition: usize,
-        offsets: &mut dyn Iterator<Item = i64>,
-    ) -> &mut SystemLog {
-        match topic {
+        let log = match topic {
             SystemTopic::ConsumerOffsets => {
-                self.groups.assign_system_offsets(partition, offsets);
+                self.groups.assign_system_offsets(partition, &mut offsets);
                 &mut self.groups.system_log
             }
             SystemTopic::TransactionState => {
-                self.transactions.assign_system_offsets(partition, offsets);
+                self.transactions.assign_system_offsets(partition, &mut offsets);
                 &mut self.transactions.system_log
             }
-        }
+        };
+        log.restore(partition, r.end_offset, &r.tombstones);
     }
 
     fn system_log(&self, topic: SystemTopic) -> &SystemLog {

@@ -14,7 +14,7 @@ use crate::record::{PendingOffset, TopicPartitions};
 pub const TRANSACTION_PARTITION_BYTES: u64 = 32;
 
 /// A transaction whose outcome is not decided.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct OpenTransaction {
     /// The start time in milliseconds since the Unix epoch.
     pub started_ms: i64,
@@ -71,13 +71,7 @@ impl OpenTransaction {
     }
 
     pub(super) fn new(started_ms: i64) -> Self {
-        OpenTransaction {
-            started_ms,
-            partitions: PartitionSet::default(),
-            groups: SortedList::default(),
-            group_count: 0,
-            group_bytes: 0,
-        }
+        OpenTransaction { started_ms, ..Self::default() }
     }
 
     pub(super) fn put_group(&mut self, pending: PendingOffsets) {

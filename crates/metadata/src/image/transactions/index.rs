@@ -1,5 +1,5 @@
 //! Indexes the contents of transactions by topic and by group. An update visits only what has changed, and looks up
-//! a group ID or transactional ID once rather than for each partition (decision 0076).
+//! a group ID or transactional ID once rather than for each partition (`docs/decisions/groups.md`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The transactional IDs in a metadata image, their indexes, and the queries on them (decision 0052).
+//! The transactional IDs in a metadata image, their indexes, and the queries on them
+//! (`docs/decisions/transactions.md`).
 
 mod apply;
 mod contents;
@@ -76,10 +77,6 @@ impl Transactions {
             }
             _ => {}
         }
-    }
-
-    pub fn enable_system_log(&mut self) {
-        self.system_log = SystemLog::enabled(&mut self.by_id.keys());
     }
 
     /// Gives the next of `offsets` to each ID in a partition of `__transaction_state`.
@@ -187,11 +184,6 @@ fn producer_ids(state: &TransactionalId) -> Vec<i64> {
 }
 
 impl Image {
-    /// Returns whether the cluster's feature level includes transactions.
-    pub fn supports_transactions(&self) -> bool {
-        self.supports(crate::feature_level::Feature::Transactions)
-    }
-
     /// Returns the state of a transactional ID.
     pub fn transactional_id(&self, transactional_id: &str) -> Option<&TransactionalId> {
         self.transactions.by_id.get(transactional_id).map(Arc::as_ref)

@@ -329,7 +329,7 @@ pub fn random_request(rng: &mut Rng, image: &Image) -> Request {
             topic_id: topic_id(rng),
             partition: PartitionId(rng.below(3) as i32),
             offset: Offset(rng.below(1000) as i64 - 10),
-            leader_epoch: None,
+            leader_epoch: LeaderEpoch(0),
         }),
     }
 }

@@ -1,5 +1,5 @@
 //! Members that lose flushed entries. As in the broker, such a member never starts again, and the leader replaces it
-//! with a new member (decision 0045).
+//! with a new member (`docs/decisions/quorum.md`).
 
 use bytes::Bytes;
 use chronik_protocol::types::Offset;

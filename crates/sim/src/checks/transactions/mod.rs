@@ -1,4 +1,4 @@
-//! Checks transactions that transfer amounts between accounts (invariants T1 to T3 and T6 in docs/testing.md).
+//! Checks transactions that transfer amounts between accounts (T1 to T3 and T6 in docs/internals/testing.md).
 //!
 //! A transfer writes the new balances of two accounts, and commits its own number as the offset of its producer's
 //! group. Each response that reveals the outcome of a transfer must agree with all earlier ones. This also makes a

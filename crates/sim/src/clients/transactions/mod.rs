@@ -27,7 +27,8 @@ const COMPACTION: [(&str, &str); 4] = [
 
 /// Creates the topic, and runs its producers and consumers until the run ends.
 pub async fn run_clients(run: RunContext) {
-    let (run, is_compacted) = (RunContext { topic: TOPIC, ..run.clone() }, run.below(3) == 0);
+    let is_compacted = run.below(3) == 0;
+    let run = RunContext { topic: TOPIC, ..run.clone() };
     run.history.lock().transactions.is_compacted = is_compacted;
     let configs: &[_] = if is_compacted { &COMPACTION } else { &[] };
     topics::create(&mut Client::new(&run), TOPIC, PARTITIONS, run.plan.replication_factor, configs).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use chronik_metadata::image::Producer;
 use chronik_protocol::builder::BatchBuilder;
-use chronik_protocol::error::{self, ErrorCode};
+use chronik_protocol::error::ErrorCode;
 use tokio::time::sleep;
 
 use super::requests::{Call, Reply, Sender, Step};
@@ -33,14 +33,6 @@ const FATAL_ERRORS: [ErrorCode; 5] = [
     ErrorCode::InvalidTxnState,
     ErrorCode::TransactionAbortable,
 ];
-/// The errors that InitProducerId may return while the feature level does not include transactions.
-const UNAVAILABLE_ERRORS: [ErrorCode; 5] = [
-    ErrorCode::CoordinatorNotAvailable,
-    ErrorCode::CoordinatorLoadInProgress,
-    ErrorCode::NotCoordinator,
-    ErrorCode::ConcurrentTransactions,
-    ErrorCode::RequestTimedOut,
-];
 
 pub(super) struct TransferProducer {
     run: RunContext,
@@ -52,8 +44,8 @@ pub(super) struct TransferProducer {
     recent: Vec<Call>,
 }
 
-fn is_one_of(errors: &[ErrorCode], reply: Reply) -> bool {
-    errors.iter().any(|error| error.code() == reply.error_code)
+fn is_fatal(reply: Reply) -> bool {
+    FATAL_ERRORS.iter().any(|error| error.code() == reply.error_code)
 }
 
 fn partition_of(account: usize) -> i32 {
@@ -107,29 +99,19 @@ impl TransferProducer {
     }
 
     /// Gets a new epoch and learns the outcome of the last transfer. A producer that `resumes` sends its current epoch
-    /// (KIP-360). Returns without an epoch if the run ends before the feature level includes transactions.
+    /// (KIP-360).
     pub(super) async fn initialize(&mut self, resumes: bool) {
         self.set_coordinator_paused(false).await;
         let mut expected = if resumes { self.producer } else { Producer::NONE };
         let producer = loop {
             let step = Step::Init { timeout_ms: self.timeout_ms };
             let reply = self.sender.send(&Call { step, number: None, producer: expected, batch: None }).await;
-            let is_supported = newest_image(&self.run).supports_transactions();
             match reply {
-                Some(reply) if !is_supported && !is_one_of(&UNAVAILABLE_ERRORS, reply) => {
-                    let name = error::name_of(reply.error_code);
-                    self.run.report(Err(format!(
-                        "M14: InitProducerId returned {name} instead of a retriable error before the upgrade"
-                    )));
-                }
                 Some(Reply { error_code: 0, producer, .. }) => break producer,
-                Some(reply) if is_one_of(&FATAL_ERRORS, reply) => expected = Producer::NONE,
+                Some(reply) if is_fatal(reply) => expected = Producer::NONE,
                 _ => {}
             }
-            if !is_supported && self.run.is_over() {
-                return;
-            }
-            sleep(RETRY_BACKOFF * if is_supported { 2 } else { 20 }).await;
+            sleep(RETRY_BACKOFF * 2).await;
         };
         self.adopt(producer);
         self.fetch_committed_offset().await;
@@ -283,7 +265,7 @@ impl TransferProducer {
         for _ in 0..attempts {
             match self.send(&call).await {
                 Some(reply) if reply.error_code == 0 => return Some(reply),
-                Some(reply) if is_one_of(&FATAL_ERRORS, reply) => break,
+                Some(reply) if is_fatal(reply) => break,
                 _ => sleep(2 * RETRY_BACKOFF).await,
             }
         }

@@ -1,4 +1,4 @@
-//! Tests which faults move leaderships, and how soon, with the default settings (decision 0067).
+//! Tests which faults move leaderships, and how soon, with the default settings (`docs/decisions/failover.md`).
 
 use chronik_env::sim_disk::CrashMode;
 use chronik_metadata::{Image, Partition};

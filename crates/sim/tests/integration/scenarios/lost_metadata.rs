@@ -1,4 +1,5 @@
-//! Tests of cluster nodes whose metadata log or identity files are corrupt, missing or outdated (decision 0045).
+//! Tests of cluster nodes whose metadata log or identity files are corrupt, missing or outdated
+//! (`docs/decisions/quorum.md`).
 
 use std::path::Path;
 

@@ -37,6 +37,7 @@ mod threads;
 mod timeline;
 mod tombstones;
 mod transactions;
+mod unsupported_formats;
 mod upgrades;
 mod versions;
 mod waiting_fetches;

@@ -35,7 +35,7 @@ async fn change_leader_epoch(threaded: &Threaded, client: &mut Client, topic: &s
     let topic_id = threaded.broker.image().topic(topic).expect("the topic should exist").id;
     let request = RaiseLeaderEpochs {
         broker_id: BrokerId(1),
-        broker_epoch: None,
+        broker_epoch: threaded.broker.image().broker(BrokerId(1)).expect("the broker is registered").epoch,
         partitions: vec![(topic_id, PartitionId(0))],
         above_epoch: LeaderEpoch(6),
         lossy_partitions: Vec::new(),

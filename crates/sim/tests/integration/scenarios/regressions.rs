@@ -225,27 +225,6 @@ fn broker_refuses_to_start_in_directory_with_unrelated_files() {
     assert!(!disk.exists(Path::new("/data/meta.properties")).unwrap());
 }
 
-#[test]
-fn older_data_format_is_upgraded_and_newer_format_is_refused() {
-    let (disk, properties) = (disk(), Path::new("/data/meta.properties"));
-    let contents = || String::from_utf8(fs::read_file(&disk, properties, 1000).unwrap().unwrap()).unwrap();
-    simulate(&disk, &[], async |broker| Client::connect(&broker).await.create("t", &[]).await);
-    let current = contents();
-    let with_format = |format: &str| current.replace("chronik.format=2", format).into_bytes();
-    fs::replace_file(&disk, properties, &with_format("chronik.format=1")).unwrap();
-    simulate(&disk, &[], async |broker| {
-        Client::connect(&broker).await.produce_all("t", &numbered("value", 0..5)).await;
-    });
-    assert_eq!(
-        contents(),
-        current,
-        "the format version should be upgraded so that older Chronik versions refuse the directory"
-    );
-    fs::replace_file(&disk, properties, &with_format("chronik.format=3")).unwrap();
-    let error = start_error(&disk).expect("the broker should refuse to start with an unknown format version");
-    assert!(error.contains("newer version of Chronik: it has chronik.format=3"), "{error}");
-}
-
 /// After a failed fsync, the page cache holds data that may never reach the disk. The seed determines how much does.
 #[test]
 fn recovery_distrusts_page_cache_after_failed_fsync() {

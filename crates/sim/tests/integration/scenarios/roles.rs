@@ -1,4 +1,4 @@
-//! Tests clusters with dedicated controllers and broker-only nodes (decision 0056).
+//! Tests clusters with dedicated controllers and broker-only nodes (`docs/decisions/quorum.md`).
 
 use std::ops::Range;
 

@@ -12,6 +12,7 @@ use chronik_env::fs::Disk;
 use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, Gate, SimDisk};
 use chronik_protocol::batch::Compression;
 use chronik_protocol::builder::BatchBuilder;
+use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::DescribeLogDirsRequest;
 use chronik_protocol::types::BrokerId;
 use chronik_sim::files::{Files, write_files};
@@ -338,7 +339,7 @@ async fn client_per_worker(threaded: &Threaded) -> Vec<Client> {
     for _ in 0..WORKERS {
         clients.push(client(threaded).await);
     }
-    clients[0].create("other", &[]).await;
+    clients[0].create("other", &[("retention.ms", "-1")]).await;
     clients[0].produce_all("other", &numbered("value", 0..1)).await;
     for client in &mut clients {
         assert_eq!(client.offset("other", EARLIEST).await, 0);
@@ -555,6 +556,87 @@ fn workers_do_not_wait_for_logs_to_open_or_for_cold_reads() {
         assert_eq!(assert_workers_are_free(searching, &mut others, client.offset("t", 0)).await, 0);
         let marking = disk.block_calls(DiskCall::SyncData, "unclean-partitions");
         assert_eq!(assert_workers_are_free(marking, &mut others, client.produce("t", -1, "value")).await, (0, 5));
+        threaded.broker.shutdown().await;
+    });
+}
+
+/// A topic configuration with which a segment has room for only one [`half_segment`].
+const SMALL_SEGMENTS: [(&str, &str); 2] = [("segment.bytes", "1048576"), ("retention.ms", "-1")];
+
+fn half_segment() -> String {
+    "x".repeat(600_000)
+}
+
+#[test]
+fn appends_and_other_requests_continue_while_retention_unlinks_a_segment() {
+    let disk = disk();
+    on_threads(&disk, &[("log.retention.check.interval.ms", "20")], async |threaded| {
+        let mut others = client_per_worker(&threaded).await;
+        let mut client = client(&threaded).await;
+        client.create("t", &SMALL_SEGMENTS).await;
+        client.produce_all("t", &[half_segment(), half_segment()]).await;
+        let first_segment = "/data/t-0/00000000000000000000.log";
+        let unlink = disk.block_calls(DiskCall::Entry, first_segment);
+        client.alter_config("t", "retention.bytes", "600000").await;
+        until("retention unlinks the segment", || unlink.blocked_calls() > 0).await;
+
+        for (other, offset) in others.iter_mut().zip(2..) {
+            assert_eq!(other.produce("t", -1, "value").await, (0, offset));
+            assert_eq!(other.fetch("t", offset).await, (0, vec!["value".to_owned()]));
+            assert_eq!(other.produce("other", -1, "value").await.0, 0);
+        }
+        assert_eq!(client.offset("t", EARLIEST).await, 0, "a crash would bring the segment back");
+        drop(unlink);
+        threaded.broker.shutdown().await;
+        assert!(!exists(&disk, first_segment));
+    });
+}
+
+#[test]
+fn workers_serve_other_topics_while_their_requests_wait_for_a_segment_roll() {
+    let disk = disk();
+    on_threads(&disk, &[], async |threaded| {
+        let mut others = client_per_worker(&threaded).await;
+        let mut rolling = client(&threaded).await;
+        rolling.create("t", &SMALL_SEGMENTS).await;
+        rolling.produce_all("t", &[half_segment()]).await;
+        let roll = disk.block_calls(DiskCall::Open, "/data/t-0/00000000000000000001.log");
+        let rolled = tokio::spawn(async move { rolling.produce("t", -1, &half_segment()).await });
+        until("the roll holds the partition lock", || roll.blocked_calls() > 0).await;
+
+        let mut waiting = client(&threaded).await;
+        assert_eq!(waiting.offset("other", LATEST).await, 1);
+        waiting.produce_unacknowledged("t", "late").await;
+        // A worker may read the first fetch before the produce request, but not the second.
+        for _ in 0..2 {
+            for other in &mut others {
+                assert_eq!(other.fetch("other", 0).await, (0, numbered("value", 0..1)));
+            }
+        }
+        drop(roll);
+        assert_eq!(rolled.await.expect("the produce task panicked"), (0, 1));
+        assert_eq!(waiting.produce("t", -1, "last").await, (0, 3));
+        threaded.broker.shutdown().await;
+    });
+}
+
+/// In a debug build, the simulated disk panics if a worker revokes the journal entries or removes `.page-cache`.
+#[test]
+fn workers_change_no_files_for_a_recreated_topic_or_after_a_failed_write() {
+    let disk = disk();
+    on_threads(&disk, &[], async |threaded| {
+        let mut client = client(&threaded).await;
+        client.create("t", &[]).await;
+        client.produce_all("t", &numbered("old", 0..3)).await;
+        client.delete("t").await;
+        client.create("t", &[]).await;
+        client.produce_all("t", &numbered("new", 0..3)).await;
+
+        let path_contains = LOG_OF_T.to_owned();
+        let failure = Failure::Eio;
+        disk.inject_fault(FaultRule { call: DiskCall::Write, path_contains, after: 0, times: 1, failure });
+        assert_eq!(client.produce("t", -1, "lost").await.0, ErrorCode::KafkaStorageError.code());
+        until("the page cache is no longer trusted", || !exists(&disk, "/data/.page-cache")).await;
         threaded.broker.shutdown().await;
     });
 }

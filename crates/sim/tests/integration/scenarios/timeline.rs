@@ -1,4 +1,5 @@
-//! Tests that all nodes have the same timeline, with the reasons for elections and rebalances (decision 0063).
+//! Tests that all nodes have the same timeline, with the reasons for elections and rebalances
+//! (`docs/decisions/metadata.md`).
 
 use chronik_env::sim_disk::CrashMode;
 use chronik_metadata::timeline::{Event, EventKind, Timeline};

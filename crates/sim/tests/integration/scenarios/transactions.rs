@@ -39,7 +39,6 @@ struct Producer {
 
 impl Producer {
     async fn new(brokers: &Brokers, node: usize, prefix: &str, timeout_ms: i32) -> Self {
-        until(brokers, node, "transactions are enabled", Image::supports_transactions).await;
         let mut client = Client::new(brokers.connect(node).await);
         let keys = (0..100).map(|number| StrBytes::from_string(format!("{prefix}-{number}")));
         let find = FindCoordinatorRequest::default().with_key_type(1).with_coordinator_keys(keys.collect());

@@ -23,15 +23,16 @@ const OFFSET_OUT_OF_RANGE: i16 = 1;
 
 /// Creates topic `t` with [`PARTITION_COUNT`] partitions, and returns a request that fetches all of them from offset 0.
 async fn create_wide(client: &mut Client) -> FetchRequest {
+    create_with_partitions(client, PARTITION_COUNT).await
+}
+
+async fn create_with_partitions(client: &mut Client, count: i32) -> FetchRequest {
     client.create("t", &[]).await;
     let mut request = fetch_request("t", 0, 0);
     let topic = &mut request.topics[0];
-    let wide = CreatePartitionsTopic::default()
-        .with_name(topic.topic.clone())
-        .with_count(PARTITION_COUNT)
-        .with_assignments(None);
+    let wide = CreatePartitionsTopic::default().with_name(topic.topic.clone()).with_count(count).with_assignments(None);
     client.call(&CreatePartitionsRequest::default().with_topics(vec![wide]).with_timeout_ms(5_000), 1).await;
-    topic.partitions = (0..PARTITION_COUNT).map(|index| topic.partitions[0].clone().with_partition(index)).collect();
+    topic.partitions = (0..count).map(|index| topic.partitions[0].clone().with_partition(index)).collect();
     request
 }
 
@@ -126,6 +127,23 @@ fn large_fetch_without_session_checks_only_changed_partitions_and_lists_all() {
             let first = Client::connect(&broker).await.call(&request, FETCH_VERSION).await;
             assert!(repeated == first, "the responses differ in round {round}");
         }
+    });
+}
+
+#[test]
+fn large_fetch_without_session_does_not_wait_once_it_has_min_bytes() {
+    simulate(&disk(), &[WITH_METRICS], async |broker| {
+        let mut client = Client::connect(&broker).await;
+        let request = create_with_partitions(&mut client, 3_000).await.with_max_wait_ms(LONG_WAIT_MS);
+        assert_eq!(client.produce("t", -1, "value").await, (0, 0));
+        // The first fetch returns the offsets of all partitions, and the second finds them unchanged.
+        client.call(&request, FETCH_VERSION).await;
+        client.call(&request, FETCH_VERSION).await;
+
+        let before = partition_checks(&broker).await;
+        let response = client.call(&request, FETCH_VERSION).await;
+        assert!(response.responses[0].partitions[0].records.as_ref().is_some_and(|records| !records.is_empty()));
+        assert_eq!(partition_checks(&broker).await - before, 1, "a fetch that waits reads its records twice");
     });
 }
 

@@ -126,6 +126,12 @@ pub fn sync(log: &mut Log) {
     assert_eq!(log.synced_offset(), log.log_end_offset());
 }
 
+/// Deletes segments below the log start offset, and returns their number.
+pub fn delete_below_start(log: &mut Log) -> usize {
+    let deletion = log.detach_below_start(NOW).expect("detach segments");
+    deletion.map_or(0, |deletion| log.complete_deletion(&deletion).expect("delete segments").removed_segments)
+}
+
 /// Splits `bytes` into individual batches.
 pub fn split(mut bytes: &[u8]) -> Vec<Vec<u8>> {
     let mut batches = Vec::new();

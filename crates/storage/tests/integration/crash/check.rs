@@ -9,7 +9,7 @@ use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::batch::{BatchHeader, crc_of};
 use chronik_protocol::marker::{Marker, MarkerType};
 use chronik_protocol::types::{LeaderEpoch, Offset};
-use chronik_storage::{CheckpointedOffsets, LastShutdown, Log, LogOptions, SequenceCheck};
+use chronik_storage::{CheckpointedOffsets, FileCache, LastShutdown, Log, LogOptions, SequenceCheck};
 
 use crate::crash::model::{Batch, Expected, NO_PRODUCER, Producer, Version, end_of, follows_large_gap};
 use crate::crash::workload::{PRODUCERS, TOPIC_ID, log_dir, read_checkpoints};
@@ -51,16 +51,9 @@ impl Opener {
     pub fn open(&self, disk: &SimDisk, last_shutdown: LastShutdown) -> (Log, ObservedLog) {
         let checkpointed = read_checkpoints(disk);
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-        let opened = Log::open(
-            shared,
-            log_dir(),
-            TOPIC_ID,
-            self.options.clone(),
-            checkpointed,
-            last_shutdown,
-            self.now_ms,
-            self.pool.clone(),
-        );
+        let cache = FileCache::new(shared, self.pool.clone());
+        let opened =
+            Log::open_in(&cache, log_dir(), TOPIC_ID, self.options.clone(), checkpointed, last_shutdown, self.now_ms);
         let (log, recovery) = opened.expect("every disk image should open");
         assert_eq!(recovery.corrupt_ranges, [], "power loss should not be reported as corruption");
         assert!(disk.unsynced_renames().is_empty(), "recovery renamed a file before flushing it");

@@ -12,7 +12,7 @@ use chronik_env::sim_disk::{DiskCall, Failure, FaultRule, History, SimDisk};
 use chronik_protocol::marker::{Marker, MarkerType};
 use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use chronik_storage::compaction::CompactionOptions;
-use chronik_storage::{CheckpointedOffsets, LastShutdown, Log, LogOptions, SyncTicket, checkpoint};
+use chronik_storage::{CheckpointedOffsets, FileCache, LastShutdown, Log, LogOptions, SyncTicket, checkpoint};
 
 use crate::crash::model::{Batch, Fact, NO_PRODUCER, Producer, Version, end_of};
 
@@ -479,17 +479,10 @@ impl Driver {
 /// Opens the log and asserts that recovery found no corruption.
 fn open(disk: &SimDisk, options: &LogOptions, last_shutdown: LastShutdown, now_ms: i64) -> Log {
     let disk_trait: Arc<dyn Disk> = Arc::new(disk.clone());
-    let (log, recovery) = Log::open(
-        disk_trait,
-        log_dir(),
-        TOPIC_ID,
-        options.clone(),
-        read_checkpoints(disk),
-        last_shutdown,
-        now_ms,
-        BlockPool::default(),
-    )
-    .expect("open the log");
+    let cache = FileCache::new(disk_trait, BlockPool::default());
+    let (log, recovery) =
+        Log::open_in(&cache, log_dir(), TOPIC_ID, options.clone(), read_checkpoints(disk), last_shutdown, now_ms)
+            .expect("open the log");
     assert_eq!(recovery.corrupt_ranges, [], "recovery should find no corruption");
     log
 }

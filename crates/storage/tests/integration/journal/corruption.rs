@@ -207,7 +207,7 @@ fn diverged_records_are_saved_until_retention_passes_them() {
         append_some(&mut log, 20, 1_000);
         for (log_start, expected) in [(9, &batches[offset..]), (15, &[])] {
             log.advance_log_start(Offset(log_start));
-            log.delete_below_start(NOW).expect("delete segments");
+            delete_below_start(&mut log);
             assert_eq!(saved(&disk), expected);
         }
     }

@@ -53,7 +53,6 @@ fn open_log(disk: &SimDisk, journal: &Arc<Journal>, index: usize) -> Log {
 impl Directory {
     fn open(disk: SimDisk) -> Self {
         let journal = Arc::new(open_journal(&disk));
-        journal.enable();
         Directory {
             logs: (0..LOGS).map(|index| open_log(&disk, &journal, index)).collect(),
             disk,

@@ -104,7 +104,7 @@ fn sequence_number_survives_retention_and_a_power_loss() {
     fill(&mut log);
     let version = log.reader().aborted_version();
     log.advance_log_start(Offset(12));
-    assert!(log.delete_below_start(NOW).expect("delete segments").removed_segments > 0);
+    assert!(delete_below_start(&mut log) > 0);
     assert_eq!(log.reader().aborted_transactions(version, Offset(0)..Offset(2)), Err(AbortedError::Changed));
     disk.crash(CrashMode::KeepNone);
     let log = reopen(&disk, LastShutdown::Unclean);

@@ -1,7 +1,7 @@
 //! Defines the charts and tables of the results page.
 
 use Lines::{Matching, Named};
-use View::{Chart, Goals, Table};
+use View::{Chart, Table};
 
 /// The part of the results page that presents one data file.
 pub struct Section {
@@ -15,8 +15,6 @@ pub enum View {
     /// A bar chart, with the base name of its file and its title.
     Chart(&'static str, &'static str, Lines),
     Table(Lines),
-    /// A table of all goals and their outcomes.
-    Goals,
 }
 
 /// The measurements of a chart or table.
@@ -28,7 +26,7 @@ pub enum Lines {
 }
 
 #[rustfmt::skip]
-pub const SECTIONS: [Section; 12] = [
+pub const SECTIONS: [Section; 10] = [
     Section { name: "java", views: &[
         Chart("java-1-node", "Java producer, one node: records per second (higher is better)",
             Matching("1 node", "per s")),
@@ -42,7 +40,6 @@ pub const SECTIONS: [Section; 12] = [
             ("Resident memory after the load, one node (MB)", "1 node, each node after the load", "RSS MB"),
             ("The same for each of three nodes (MB)", "3 nodes, each node after the load", "RSS MB"),
         ])),
-        Goals,
     ] },
     Section { name: "clients", views: &[
         Chart("clients-1-node", "Other producers, one node: records per second (higher is better)",
@@ -68,17 +65,14 @@ pub const SECTIONS: [Section; 12] = [
             ("End-to-end latency on one node, p50 (ms)", "1 node, 1,000 records/s", "end to end p50 ms"),
             ("End-to-end latency on three nodes, p50 (ms)", "3 nodes, 1,000 records/s", "end to end p50 ms"),
         ])),
-        Table(Named(&[("One disk sync, p50 (ms)", "append 4 KiB and fdatasync, 1 in flight", "p50 ms")])),
-        Goals,
     ] },
     Section { name: "slow-disk", views: &[
-        Chart("slow-disk", "Produce latency with 5 ms per sync, in ms (lower is better)", Named(&[
-            ("One node, p50", "1 node, 5 ms per sync", "p50 ms"),
-            ("One node, p99", "1 node, 5 ms per sync", "p99 ms"),
-            ("Three nodes, p50", "3 nodes, 5 ms per sync", "p50 ms"),
-            ("Three nodes, p99", "3 nodes, 5 ms per sync", "p99 ms"),
+        Table(Named(&[
+            ("One node, p50 (ms)", "1 node, 5 ms per sync", "p50 ms"),
+            ("One node, p99 (ms)", "1 node, 5 ms per sync", "p99 ms"),
+            ("Three nodes, p50 (ms)", "3 nodes, 5 ms per sync", "p50 ms"),
+            ("Three nodes, p99 (ms)", "3 nodes, 5 ms per sync", "p99 ms"),
         ])),
-        Goals,
     ] },
     Section { name: "wide-consumer", views: &[
         Chart("wide-consumer", "Broker CPU usage, in percent of one core (lower is better)",
@@ -87,31 +81,12 @@ pub const SECTIONS: [Section; 12] = [
             ("End-to-end latency, p50 (ms)", "10,000 partitions, 200 records/s", "end to end p50 ms"),
             ("End-to-end latency, p99 (ms)", "10,000 partitions, 200 records/s", "end to end p99 ms"),
         ])),
-        Goals,
     ] },
     Section { name: "tls", views: &[
-        Chart("tls", "Broker CPU seconds per GB fetched (lower is better)", Matching("", "broker CPU s/GB")),
         Table(Named(&[
             ("Fetch over TLS (MB/s)", "fetch over TLS", "MB/s"),
             ("Fetch in plaintext (MB/s)", "fetch in plaintext", "MB/s"),
         ])),
-        Goals,
-    ] },
-    Section { name: "footprint", views: &[
-        Chart("footprint", "Startup time, in ms (lower is better)", Named(&[
-            ("Empty, until ready", "empty data directory", "ready ms"),
-            ("After a clean stop, until the first ack", "after a clean stop", "first ack ms"),
-            ("After kill -9, until the first ack", "after kill -9", "first ack ms"),
-        ])),
-        Table(Named(&[
-            ("Resident memory after startup (MB)", "empty data directory", "RSS MB"),
-            ("Resident memory after small batches (MB)", "after small batches", "RSS MB"),
-            ("Disk space after small batches (MB)", "after small batches", "disk MB"),
-            ("Disk space after a clean stop (MB)", "after a clean stop", "disk MB"),
-            ("Records per second in large batches", "large batches", "per s"),
-            ("Broker CPU time per record in large batches (µs)", "large batches", "broker CPU us/msg"),
-        ])),
-        Goals,
     ] },
     Section { name: "scale", views: &[
         Chart("scale-throughput", "Records of 1 KiB per second (higher is better)", Matching("", "per s")),
@@ -129,7 +104,6 @@ pub const SECTIONS: [Section; 12] = [
             ("Records/s with 64 records in flight", "64 in flight, 1 KiB, acks=all", "per s"),
             ("Offset commits/s, 1 in flight", "commits, 1 group, librdkafka", "per s"),
             ("Offset commits/s, 64 in flight", "commits, 1 group, raw requests, 64 in flight", "per s"),
-            ("Topics created per second, 1 per request", "create topics, 1 per request", "per s"),
             ("Launch to first acknowledged record (ms)", "start with an empty data directory", "first ack ms"),
             ("Resident memory after startup (MB)", "start with an empty data directory", "RSS MB"),
         ])),
@@ -137,10 +111,6 @@ pub const SECTIONS: [Section; 12] = [
     Section { name: "cluster", views: &[
         Table(Named(&[
             ("Offset commits/s, 24 groups", "3 nodes: commits, 24 groups, librdkafka", "per s"),
-            ("Create a topic, p99 (ms)", "3 nodes: create a topic through the controller", "p99 ms"),
-            ("Metadata request for 10,000 topics, p99 (ms)", "3 nodes: metadata of all topics", "p99 ms"),
-            ("Controller killed, until a topic can be created (ms)",
-                "3 nodes: kill -9 of the controller, until a topic is created", "failover ms"),
             ("Controller killed, until partitions accept writes (ms)",
                 "3 nodes: kill -9 of the controller, until partitions accept writes", "failover ms"),
             ("Resident memory per idle node (MB)", "3 nodes: per node, idle", "RSS MB"),
@@ -156,28 +126,6 @@ pub const SECTIONS: [Section; 12] = [
             ("Three nodes, 1 producer", "3 nodes: transactions, 1 producer", "per s"),
             ("Three nodes, 100 producers", "3 nodes: transactions, 100 producers", "per s"),
             ("Three nodes, 1,000 producers", "3 nodes: transactions, 1,000 producers", "per s"),
-        ])),
-        Table(Named(&[
-            ("Commit p99, one node, 1 producer (ms)", "transactions, 1 producer", "p99 ms"),
-            ("Commit p99, one node, 100 producers (ms)", "transactions, 100 producers", "p99 ms"),
-            ("Commit p99, one node, 1,000 producers (ms)", "transactions, 1,000 producers", "p99 ms"),
-            ("Commit p99, three nodes, 1 producer (ms)", "3 nodes: transactions, 1 producer", "p99 ms"),
-            ("Commit p99, three nodes, 100 producers (ms)", "3 nodes: transactions, 100 producers", "p99 ms"),
-            ("Commit p99, three nodes, 1,000 producers (ms)", "3 nodes: transactions, 1,000 producers", "p99 ms"),
-            ("Controller killed without load, until partitions accept writes (ms)",
-                "kill -9 without load, until partitions accept writes", "failover ms"),
-            ("The same with 1,000 producers (ms)",
-                "kill -9 with 1,000 producers, until partitions accept writes", "failover ms"),
-            ("The same, until every producer has committed again (ms)",
-                "kill -9 with 1,000 producers, until every producer has committed", "failover ms"),
-        ])),
-    ] },
-    Section { name: "first-record", views: &[
-        Chart("first-record", "Broker launch to first record consumed, in ms (lower is better)", Named(&[
-            ("Java", "java", "ms"),
-            ("confluent-kafka (Python)", "confluent", "ms"),
-            ("franz-go", "franz-go", "ms"),
-            ("KafkaJS", "kafkajs", "ms"),
         ])),
     ] },
 ];

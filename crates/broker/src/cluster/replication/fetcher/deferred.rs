@@ -1,5 +1,6 @@
-//! Runs a follower's slow appends apart from its fetcher, which meanwhile replicates its other partitions (decision
-//! 0073). A partition is not fetched until its deferred append is durable, so nothing is acknowledged early.
+//! Runs a follower's slow appends apart from its fetcher, which meanwhile replicates its other partitions
+//! (`docs/decisions/partitions.md`). A partition is not fetched until its deferred append is durable, so nothing is
+//! acknowledged early.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -210,7 +210,7 @@ impl Fetcher {
         let config = self.context.settings.config();
         let node_id = self.context.settings.node_id();
         let broker_epoch = self.context.controller.image().broker(node_id).map_or(-1, |broker| broker.epoch);
-        let request = session.build_request((node_id, broker_epoch), &config, &self.context.throttle);
+        let request = session.build_request((node_id, broker_epoch), &config, &self.context.throttle).await;
         if session.is_empty() {
             let _ = timeout(PARTITION_BACKOFF, session.deferred.wait_for_finished()).await;
         }

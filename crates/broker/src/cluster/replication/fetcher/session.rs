@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_config::BrokerConfig;
-use chronik_metadata::feature_level::Feature;
 use chronik_protocol::clean_offset;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState};
@@ -129,7 +128,7 @@ impl ReplicaFetchSession {
     }
 
     /// Builds the next Fetch request. `broker` is this broker's ID and broker epoch.
-    pub(super) fn build_request(
+    pub(super) async fn build_request(
         &mut self,
         broker: (BrokerId, i64),
         config: &BrokerConfig,
@@ -147,7 +146,10 @@ impl ReplicaFetchSession {
                 backing_off.insert(key);
                 continue;
             }
-            let next = state.log.as_ref().and_then(|log| Some((log, log.next_fetch()?)));
+            let next = match &state.log {
+                Some(log) => log.unlocked().await.next_fetch().map(|position| (log, position)),
+                None => None,
+            };
             let may_fetch = |(log, position): &(&Arc<Partition>, FetchPosition)| {
                 // A follower that has reached the high watermark is about to join the ISR and the leader waits for it,
                 // so it is never throttled.
@@ -223,7 +225,6 @@ impl ReplicaFetchSession {
         (self.id, self.epoch) = (response.session_id, if self.epoch == i32::MAX { 1 } else { self.epoch + 1 });
 
         let now_ms = context.env.clock.latest_wall_ms();
-        let trusts_log_start = !context.controller.image().supports(Feature::CommittedLogStarts);
         let deferrable = self.deferrable_partitions(&response, now_ms);
         let mut appended = Vec::new();
         let mut needs_reset = false;
@@ -233,7 +234,7 @@ impl ReplicaFetchSession {
             if data.error_code == 0 {
                 state.high_watermark = Offset(data.high_watermark);
             }
-            let reply = to_leader_response(data, state.assignment.is_complete, trusts_log_start);
+            let reply = to_leader_response(data, state.assignment.is_complete);
             let bytes = reply.records.len();
             if bytes > 0 && !state.assignment.in_sync {
                 context.throttle.record_bytes(&log, bytes, Instant::now());
@@ -319,17 +320,17 @@ fn durable_append(
     reply: LeaderResponse<'_>,
     now_ms: i64,
 ) -> impl FnOnce() -> NextFetch + Send + use<> {
-    let LeaderResponse { result, records, offsets, is_complete, trusts_log_start, clean_offset } = reply;
+    let LeaderResponse { result, records, offsets, is_complete, clean_offset } = reply;
     let records = records.to_vec();
     move || {
-        let reply = LeaderResponse { result, records: &records, offsets, is_complete, trusts_log_start, clean_offset };
+        let reply = LeaderResponse { result, records: &records, offsets, is_complete, clean_offset };
         let next = log.apply_leader_response(&position, &reply, now_ms);
         log.wait_until_durable();
         next
     }
 }
 
-fn to_leader_response(data: &PartitionData, is_complete: bool, trusts_log_start: bool) -> LeaderResponse<'_> {
+fn to_leader_response(data: &PartitionData, is_complete: bool) -> LeaderResponse<'_> {
     let records = data.records.as_deref().unwrap_or_default();
     let diverging = &data.diverging_epoch;
     let result = match ErrorCode::from_code(data.error_code) {
@@ -346,7 +347,6 @@ fn to_leader_response(data: &PartitionData, is_complete: bool, trusts_log_start:
         result,
         records,
         is_complete,
-        trusts_log_start,
         clean_offset: clean_offset::read(data),
         offsets: LeaderOffsets {
             log_start: Offset(data.log_start_offset),

@@ -5,7 +5,6 @@ use chronik_metadata::record::AclRecord;
 use chronik_metadata::request::{AclFilter, CreateAcls, DeleteAcls};
 use chronik_metadata_log::SubmitError;
 use chronik_protocol::StrBytes;
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::create_acls_request::AclCreation;
 use chronik_protocol::messages::create_acls_response::AclCreationResult;
 use chronik_protocol::messages::delete_acls_request::DeleteAclsFilter;
@@ -21,7 +20,6 @@ use chronik_security::acl::{AclBinding, AclBindingFilter, CLUSTER_NAME, PatternT
 use super::Context;
 use crate::access::authorization::locked_out_principal;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::text;
 
 /// An error code and message for one ACL or filter.
 type AclApiError = (ErrorCode, String);
@@ -118,10 +116,7 @@ async fn create(cx: &Context<'_>, request: CreateAclsRequest) -> CreateAclsRespo
         }
     };
     let results = match check_change(cx, &add) {
-        Ok(()) => per_item_results(
-            count,
-            cx.broker.controller.for_client(cx.origin.arrival).create_acls(CreateAcls { acls }).await,
-        ),
+        Ok(()) => per_item_results(count, cx.controller().create_acls(CreateAcls { acls }).await),
         Err(error) => vec![Err(error); count],
     };
     create_response(results)
@@ -173,10 +168,7 @@ async fn delete(cx: &Context<'_>, request: DeleteAclsRequest) -> DeleteAclsRespo
         }
     };
     let results = match check_change(cx, &remove) {
-        Ok(()) => per_item_results(
-            count,
-            cx.broker.controller.for_client(cx.origin.arrival).delete_acls(DeleteAcls { filters }).await,
-        ),
+        Ok(()) => per_item_results(count, cx.controller().delete_acls(DeleteAcls { filters }).await),
         Err(error) => vec![Err(error); count],
     };
     delete_response(results)

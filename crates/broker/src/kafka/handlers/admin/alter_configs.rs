@@ -1,6 +1,5 @@
 //! Handler for AlterConfigs (33), which replaces all dynamic configs of a resource.
 
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use chronik_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
@@ -8,7 +7,6 @@ use super::Context;
 use super::config_changes::{ResourceAlteration, alter_resources};
 use super::config_operation::{Operation, invalid_request};
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::text;
 
 define_api! {
     AlterConfigsRequest => async handle;

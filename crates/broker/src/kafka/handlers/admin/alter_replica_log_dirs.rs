@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use chronik_metadata::Topic;
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use chronik_metadata::image::{QuotaEntity, Quotas};
 use chronik_metadata::request::{AlterQuotas, QuotaChanges};
 use chronik_protocol::StrBytes;
-use chronik_protocol::error::ErrorCode;
+use chronik_protocol::messages::alter_client_quotas_request::{EntityData, EntryData};
 use chronik_protocol::messages::alter_client_quotas_response::{EntityData as AlteredPart, EntryData as AlteredEntry};
 use chronik_protocol::messages::describe_client_quotas_request::ComponentData;
 use chronik_protocol::messages::describe_client_quotas_response::{
@@ -18,7 +18,6 @@ use chronik_protocol::messages::{
 
 use super::Context;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::text;
 
 const MATCH_EXACT: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;
@@ -152,52 +151,39 @@ define_api! {
 }
 
 async fn alter(cx: &Context<'_>, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
-    let parts: Vec<Vec<(StrBytes, Option<StrBytes>)>> = request
-        .entries
-        .iter()
-        .map(|entry| entry.entity.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone())).collect())
-        .collect();
-    let entries = request.entries.into_iter().zip(&parts).map(|(entry, parts)| QuotaChanges {
-        entity: parts
-            .iter()
-            .map(|(entity_type, name)| {
-                (entity_type.to_string(), name.as_ref().map(|name| canonical_name(entity_type, name)))
-            })
-            .collect(),
-        changes: entry.ops.into_iter().map(|op| (op.key.to_string(), (!op.remove).then_some(op.value))).collect(),
-    });
-    let alteration = AlterQuotas { entries: entries.collect(), validate_only: request.validate_only };
+    let changes = |entry: &EntryData| {
+        let entity = entry.entity.iter().map(|part| {
+            let name = part.entity_name.as_ref().map(|name| canonical_name(&part.entity_type, name));
+            (part.entity_type.to_string(), name)
+        });
+        let changes = entry.ops.iter().map(|op| (op.key.to_string(), (!op.remove).then_some(op.value)));
+        QuotaChanges { entity: entity.collect(), changes: changes.collect() }
+    };
     // Duplicate entity types are detected here because they are lost when the entity is converted to a map.
-    let duplicates: Vec<bool> = parts.iter().map(|parts| entity_types(parts).len() < parts.len()).collect();
-    let results: Vec<Result<(), (ErrorCode, String)>> = if duplicates.contains(&true) {
-        let to_error = |is_duplicate: &bool| match is_duplicate {
-            true => Err((ErrorCode::InvalidRequest, "an entity type cannot appear more than once".to_owned())),
-            false => Err((
-                ErrorCode::InvalidRequest,
-                "not applied because another entry in the request is invalid".to_owned(),
-            )),
-        };
-        duplicates.iter().map(to_error).collect()
+    let results: Vec<_> = if request.entries.iter().any(has_duplicate_types) {
+        let reasons = request.entries.iter().map(|entry| match has_duplicate_types(entry) {
+            true => "an entity type cannot appear more than once",
+            false => "not applied because another entry in the request is invalid",
+        });
+        reasons.map(|reason| Err((ErrorCode::InvalidRequest, reason.to_owned()))).collect()
     } else {
-        match cx.broker.controller.for_client(cx.origin.arrival).alter_quotas(alteration).await {
+        let entries = request.entries.iter().map(changes).collect();
+        match cx.controller().alter_quotas(AlterQuotas { entries, validate_only: request.validate_only }).await {
             Ok(results) => results.into_iter().map(|r| r.map_err(|e| (e.code(), e.to_string()))).collect(),
-            Err(e) => {
-                let code = e.code();
-                parts.iter().map(|_| Err((code, e.to_string()))).collect()
-            }
+            Err(e) => vec![Err((e.code(), e.to_string())); request.entries.len()],
         }
     };
-    let entries = parts.into_iter().zip(results).map(|(parts, result)| altered(parts, result));
+    let entries = request.entries.into_iter().zip(results).map(|(entry, result)| altered(entry, result));
     AlterClientQuotasResponse::default().with_entries(entries.collect())
 }
 
-fn entity_types(parts: &[(StrBytes, Option<StrBytes>)]) -> HashSet<&StrBytes> {
-    parts.iter().map(|(entity_type, _)| entity_type).collect()
+fn has_duplicate_types(entry: &EntryData) -> bool {
+    entry.entity.iter().map(|part| &part.entity_type).collect::<HashSet<_>>().len() < entry.entity.len()
 }
 
-fn altered(parts: Vec<(StrBytes, Option<StrBytes>)>, result: Result<(), (ErrorCode, String)>) -> AlteredEntry {
-    let part = |(entity_type, name)| AlteredPart::default().with_entity_type(entity_type).with_entity_name(name);
-    let entry = AlteredEntry::default().with_entity(parts.into_iter().map(part).collect());
+fn altered(requested: EntryData, result: Result<(), (ErrorCode, String)>) -> AlteredEntry {
+    let part = |EntityData { entity_type, entity_name }| AlteredPart { entity_type, entity_name };
+    let entry = AlteredEntry::default().with_entity(requested.entity.into_iter().map(part).collect());
     match result {
         Ok(()) => entry.with_error_message(None),
         Err((error, message)) => entry.with_error_code(error.code()).with_error_message(Some(text(message))),
@@ -208,14 +194,7 @@ fn guard_alter(request: AlterClientQuotasRequest, access: &Arc<Access>) -> Guard
     if access.authorize_cluster(Operation::AlterConfigs) {
         return Ok(Allowed::whole(request));
     }
-    let entries = request.entries.into_iter().map(|entry| {
-        let entity = entry
-            .entity
-            .into_iter()
-            .map(|part| AlteredPart::default().with_entity_type(part.entity_type).with_entity_name(part.entity_name));
-        let result = AlteredEntry::default().with_entity(entity.collect());
-        result.with_error_code(CLUSTER_DENIED).with_error_message(cluster_message())
-    });
+    let entries = request.entries.into_iter().map(|entry| altered(entry, Err(cluster_error())));
     Err(AlterClientQuotasResponse::default().with_entries(entries.collect()))
 }
 

@@ -47,17 +47,19 @@ pub(super) async fn alter_resources(
     // APPEND and SUBTRACT read the current value and write it back later, so requests are serialized.
     let lock = cx.broker.config_lock.clone().lock_owned().await;
     let image = cx.broker.controller.image();
-    let mut results: Vec<Option<Result<(), AlterConfigError>>> = Vec::with_capacity(alterations.len());
+    let mut results = Vec::with_capacity(alterations.len());
+    // The position in `results` of each resource that is sent to the controller.
+    let mut positions = HashMap::new();
     let mut resources = Vec::new();
     let mut seen = HashSet::new();
     let duplicates: HashSet<_> = alterations.iter().map(resource_key).filter(|key| !seen.insert(key.clone())).collect();
     for alteration in alterations {
         if duplicates.contains(&resource_key(&alteration)) {
-            results.push(Some(Err(invalid_request("Each resource must appear at most once.".into()))));
+            results.push(Err(invalid_request("Each resource must appear at most once.".into())));
             continue;
         }
         if alteration.resource_type == BROKER_LOGGER && !replace {
-            results.push(Some(alter_loggers(cx, &alteration, validate_only)));
+            results.push(alter_loggers(cx, &alteration, validate_only));
             continue;
         }
         match validate(cx, &image, alteration, replace).await {
@@ -66,15 +68,16 @@ pub(super) async fn alter_resources(
                     let (scope, name) = scope_and_name(&changes.resource);
                     warn_about_ignored_configs(cx, scope, &name, set_entries(&changes.changes));
                 }
-                results.push(None);
+                positions.insert(changes.resource.clone(), results.len());
+                let message = "the controller returned no result for this resource";
+                results.push(Err((ErrorCode::UnknownServerError, message.into())));
                 resources.push(changes);
             }
-            Err(error) => results.push(Some(Err(error))),
+            Err(error) => results.push(Err(error)),
         }
     }
-    let submitted: Vec<ConfigResource> = resources.iter().map(|changes| changes.resource.clone()).collect();
     let (done, response) = oneshot::channel();
-    let controller = cx.broker.controller.for_client(cx.origin.arrival);
+    let controller = cx.controller();
     // A separate task holds the config change lock until the controller has responded, so the next request sees this
     // change even if the client disconnects.
     cx.broker.env.tasks.spawn_control(Box::pin(async move {
@@ -84,28 +87,17 @@ pub(super) async fn alter_resources(
     }));
     let response = response.await.unwrap_or(Err(SubmitError::Stopping));
     cx.broker.reconciler.wait_for(Stage::Logs).await;
-    let response = match response {
-        Ok(entries) => entries
-            .into_iter()
-            .map(|entry| (entry.resource, entry.result.map_err(|e| (e.code(), e.to_string()))))
-            .collect::<HashMap<_, _>>(),
-        Err(e) => {
-            let error = (e.code(), e.to_string());
-            submitted.iter().map(|resource| (resource.clone(), Err(error.clone()))).collect()
+    match response {
+        Ok(entries) => {
+            for entry in entries {
+                if let Some(&position) = positions.get(&entry.resource) {
+                    results[position] = entry.result.map_err(|e| (e.code(), e.to_string()));
+                }
+            }
         }
-    };
-    let mut submitted = submitted.iter();
+        Err(e) => positions.into_values().for_each(|position| results[position] = Err((e.code(), e.to_string()))),
+    }
     results
-        .into_iter()
-        .map(|result| {
-            let controller_result = || submitted.next().and_then(|resource| response.get(resource).cloned());
-            result.or_else(controller_result).unwrap_or_else(|| Err(missing_result_error()))
-        })
-        .collect()
-}
-
-fn missing_result_error() -> AlterConfigError {
-    (ErrorCode::UnknownServerError, "the controller returned no result for this resource".into())
 }
 
 /// Returns the type and name of a resource, with a broker ID in its canonical spelling.
@@ -269,5 +261,8 @@ fn resource(resource_type: i8, name: String) -> Result<ConfigResource, AlterConf
 }
 
 fn resource_config_error(error: &ResourceConfigError) -> AlterConfigError {
-    if error.is_invalid_request() { invalid_request(error.to_string()) } else { invalid_config(error.to_string()) }
+    match error {
+        ResourceConfigError::InvalidRequest(_) => invalid_request(error.to_string()),
+        ResourceConfigError::InvalidConfig(_) => invalid_config(error.to_string()),
+    }
 }

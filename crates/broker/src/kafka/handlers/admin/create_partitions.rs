@@ -1,14 +1,12 @@
 //! Handler for CreatePartitions (37, KIP-195), which increases a topic's partition count.
 
-use chronik_metadata::request::{CreatePartitions, CreatePartitionsResult, NewPartitions};
-use chronik_protocol::error::ErrorCode;
+use chronik_metadata::request::{CreatePartitions, CreatePartitionsResult, Limits, NewPartitions};
 use chronik_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use chronik_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
 use super::Context;
-use crate::context::settings::metadata_limits;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::{QUOTA_EXCEEDED, TIMEOUT_NOT_POSITIVE, text, wire_name};
+use crate::kafka::handlers::{QUOTA_EXCEEDED, TIMEOUT_NOT_POSITIVE, wire_name};
 
 /// The first version that supports `THROTTLING_QUOTA_EXCEEDED` (KIP-599).
 const FIRST_WITH_STRICT_QUOTA: i16 = 3;
@@ -27,10 +25,8 @@ define_api! {
 
 async fn handle(cx: &Context<'_>, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
     if request.timeout_ms <= 0 {
-        let results = request
-            .topics
-            .iter()
-            .map(|t| error_result(&t.name, ErrorCode::RequestTimedOut, TIMEOUT_NOT_POSITIVE.into()));
+        let results =
+            request.topics.iter().map(|t| error_result(&t.name, ErrorCode::RequestTimedOut, TIMEOUT_NOT_POSITIVE));
         return CreatePartitionsResponse::default().with_results(results.collect());
     }
     let topics = request.topics.iter().map(|topic| NewPartitions {
@@ -43,10 +39,10 @@ async fn handle(cx: &Context<'_>, request: CreatePartitionsRequest) -> CreatePar
     let added = |topic: &NewPartitions| {
         let requested = usize::try_from(topic.count)
             .ok()
-            .filter(|count| *count <= metadata_limits().max_partitions_per_topic as usize);
+            .filter(|count| *count <= Limits::default().max_partitions_per_topic as usize);
         let existing = image.topic(&topic.name).map(|existing| existing.partitions().len());
         let count = requested.zip(existing).map_or(0, |(requested, current)| requested.saturating_sub(current));
-        if count > metadata_limits().max_new_partitions as usize { 0 } else { count }
+        if count > Limits::default().max_new_partitions as usize { 0 } else { count }
     };
     let (topics, throttled): (Vec<_>, Vec<_>) = topics.partition(|topic| match added(topic) {
         0 => true,
@@ -54,17 +50,13 @@ async fn handle(cx: &Context<'_>, request: CreatePartitionsRequest) -> CreatePar
     });
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
     let creation = CreatePartitions { topics, validate_only: request.validate_only };
-    let mut results: Vec<_> = match cx.broker.controller.for_client(cx.origin.arrival).create_partitions(creation).await
-    {
+    let mut results: Vec<_> = match cx.controller().create_partitions(creation).await {
         Ok(results) => results.into_iter().map(topic_result).collect(),
-        Err(e) => {
-            let code = e.code();
-            names.iter().map(|name| error_result(name, code, e.to_string())).collect()
-        }
+        Err(e) => names.iter().map(|name| error_result(name, e.code(), e.to_string())).collect(),
     };
     let throttled = throttled
         .into_iter()
-        .map(|topic| error_result(&topic.name, ErrorCode::ThrottlingQuotaExceeded, QUOTA_EXCEEDED.into()));
+        .map(|topic| error_result(&topic.name, ErrorCode::ThrottlingQuotaExceeded, QUOTA_EXCEEDED));
     results.extend(throttled);
     CreatePartitionsResponse::default().with_results(results)
 }
@@ -76,7 +68,7 @@ fn topic_result(result: CreatePartitionsResult) -> CreatePartitionsTopicResult {
     }
 }
 
-fn error_result(name: &str, error: ErrorCode, message: String) -> CreatePartitionsTopicResult {
+fn error_result(name: &str, error: ErrorCode, message: impl Into<String>) -> CreatePartitionsTopicResult {
     CreatePartitionsTopicResult::default()
         .with_name(wire_name(name))
         .with_error_code(error.code())

@@ -1,11 +1,10 @@
 //! Handler for CreateTopics (19). The controller processes the whole request atomically and returns one result per
 //! topic.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use chronik_config::{Scope, describe_topic, validate_topic_overrides};
 use chronik_metadata::request::{CreateTopicResult, CreateTopics, CreatedTopic, NewTopic};
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::create_topics_request::CreatableTopic;
 use chronik_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use chronik_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
@@ -16,7 +15,7 @@ use super::config_changes::warn_about_ignored_configs;
 use super::describe_configs::with_defaults_for;
 use crate::context::wire::resource_type::TOPIC;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::{QUOTA_EXCEEDED, TIMEOUT_NOT_POSITIVE, charge_topic_creation, text, wire_name};
+use crate::kafka::handlers::{QUOTA_EXCEEDED, TIMEOUT_NOT_POSITIVE, charge_topic_creation, wire_name};
 use crate::log_dir::STRAY_TOPIC_ID;
 
 /// The first version that supports `THROTTLING_QUOTA_EXCEEDED` (KIP-599).
@@ -38,10 +37,8 @@ define_api! {
 
 async fn handle(cx: &Context<'_>, request: CreateTopicsRequest) -> CreateTopicsResponse {
     if request.timeout_ms <= 0 {
-        let results = request
-            .topics
-            .iter()
-            .map(|t| error_result(&t.name, ErrorCode::RequestTimedOut, TIMEOUT_NOT_POSITIVE.into()));
+        let results =
+            request.topics.iter().map(|t| error_result(&t.name, ErrorCode::RequestTimedOut, TIMEOUT_NOT_POSITIVE));
         return CreateTopicsResponse::default().with_topics(results.collect());
     }
     let mut results: Vec<CreatableTopicResult> = Vec::with_capacity(request.topics.len());
@@ -55,7 +52,7 @@ async fn handle(cx: &Context<'_>, request: CreateTopicsRequest) -> CreateTopicsR
                     && !charge_topic_creation(cx, &topic, &defaults, cx.version() >= FIRST_WITH_STRICT_QUOTA) =>
             {
                 let error = ErrorCode::ThrottlingQuotaExceeded;
-                results.push(error_result(&topic.name, error, QUOTA_EXCEEDED.into()));
+                results.push(error_result(&topic.name, error, QUOTA_EXCEEDED));
             }
             Ok(topic) => topics.push(topic),
             // The topic exists, and `TOPIC_ALREADY_EXISTS` takes precedence over `INVALID_CONFIG`. It is forwarded
@@ -66,14 +63,11 @@ async fn handle(cx: &Context<'_>, request: CreateTopicsRequest) -> CreateTopicsR
             Err(message) => results.push(error_result(&topic.name, ErrorCode::InvalidConfig, message)),
         }
     }
-    let configs: HashMap<_, _> = topics.iter().map(|t| (t.name.clone(), t.configs.clone())).collect();
+    let configs: BTreeMap<_, _> = topics.iter().map(|t| (t.name.clone(), t.configs.clone())).collect();
     let request = CreateTopics { topics, validate_only: request.validate_only, defaults };
-    match cx.broker.controller.for_client(cx.origin.arrival).create_topics(request).await {
+    match cx.controller().create_topics(request).await {
         Ok(created) => results.extend(created.into_iter().map(|r| topic_result(cx, r, &configs))),
-        Err(e) => {
-            let code = e.code();
-            results.extend(configs.keys().map(|name| error_result(name, code, e.to_string())));
-        }
+        Err(e) => results.extend(configs.keys().map(|name| error_result(name, e.code(), e.to_string()))),
     }
     CreateTopicsResponse::default().with_topics(results)
 }
@@ -89,7 +83,8 @@ fn validate(cx: &Context<'_>, topic: &CreatableTopic) -> Result<NewTopic, String
             .as_ref()
             .ok_or_else(|| format!("null value not supported for topic configs: {}", config.name))?;
         if config.name.as_str() == STRAY_TOPIC_ID {
-            stray = Some(cx.broker.partitions.strays().find_topic(&topic.name, value, topic.num_partitions)?);
+            stray =
+                Some(cx.broker.partitions.log_dir().strays().find_topic(&topic.name, value, topic.num_partitions)?);
             continue;
         }
         configs.push((config.name.to_string(), value.to_string()));
@@ -106,7 +101,7 @@ fn validate(cx: &Context<'_>, topic: &CreatableTopic) -> Result<NewTopic, String
     })
 }
 
-fn error_result(name: &str, error: ErrorCode, message: String) -> CreatableTopicResult {
+fn error_result(name: &str, error: ErrorCode, message: impl Into<String>) -> CreatableTopicResult {
     CreatableTopicResult::default()
         .with_name(wire_name(name))
         .with_error_code(error.code())
@@ -119,7 +114,7 @@ fn error_result(name: &str, error: ErrorCode, message: String) -> CreatableTopic
 fn topic_result(
     cx: &Context<'_>,
     result: CreateTopicResult,
-    configs: &HashMap<String, Vec<(String, String)>>,
+    configs: &BTreeMap<String, Vec<(String, String)>>,
 ) -> CreatableTopicResult {
     let CreatedTopic { topic_id, num_partitions, replication_factor } = match result.result {
         Ok(created) => created,
@@ -179,10 +174,7 @@ fn guard(mut request: CreateTopicsRequest, access: &Arc<Access>) -> Guarded<Crea
                 (topic.num_partitions, topic.replication_factor, topic.configs) = (-1, -1, None);
             }
         }
-        response.topics.extend(denied.into_iter().map(|topic| {
-            let result = CreatableTopicResult::default().with_name(topic.name).with_error_code(TOPIC_DENIED);
-            let result = result.with_error_message(Some(text("Authorization failed.")));
-            result.with_num_partitions(-1).with_replication_factor(-1).with_configs(Some(Vec::new()))
-        }));
+        let error = ErrorCode::TopicAuthorizationFailed;
+        response.topics.extend(denied.iter().map(|topic| error_result(&topic.name, error, "Authorization failed.")));
     }))
 }

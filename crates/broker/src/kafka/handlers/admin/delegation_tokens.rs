@@ -8,7 +8,7 @@ use chronik_env::task::blocking;
 use chronik_metadata::image::scram_mechanism;
 use chronik_metadata::record::DelegationTokenRecord;
 use chronik_metadata::request::{ChangeDelegationToken, CreateDelegationToken};
-use chronik_protocol::error::ErrorCode;
+use chronik_protocol::StrBytes;
 use chronik_protocol::id::encode_id;
 use chronik_protocol::messages::describe_delegation_token_response::{
     DescribedDelegationToken, DescribedDelegationTokenRenewer,
@@ -23,9 +23,11 @@ use chronik_security::delegation::TokenHmac;
 use chronik_security::scram::{Credential, DEFAULT_ITERATIONS, Hash, SALT_BYTES};
 
 use super::Context;
-use crate::context::wire::text;
-use crate::context::wire::tokens::{FIRST_WITH_REQUESTER, NO_TIMESTAMP, base_response, owner, split_principal};
 use crate::kafka::handlers::prelude::*;
+
+/// The first version whose responses include the token requester (KIP-373).
+const FIRST_WITH_REQUESTER: i16 = 3;
+const NO_TIMESTAMP: i64 = -1;
 
 /// Returns the delegation token config if tokens are enabled and the client may use the token APIs. Anonymous clients
 /// may not. Neither may clients that authenticated with a token, because they could extend their access indefinitely.
@@ -109,8 +111,7 @@ async fn create_token(
         hmac_digest: hmac.digest(),
         salt_secret: env.random.uuid().into_bytes().to_vec(),
     };
-    let result =
-        cx.broker.controller.for_client(cx.origin.arrival).create_delegation_token(new).await.map_err(|e| e.code())?;
+    let result = cx.controller().create_delegation_token(new).await.map_err(|e| e.code())?;
     Ok((result.map_err(|e| e.code())?, hmac))
 }
 
@@ -157,13 +158,7 @@ async fn change(
         let period_ms = period_ms(check_token_access(cx)?);
         let principal = cx.origin.principal.to_string();
         let change = ChangeDelegationToken { hmac_digest: TokenHmac(hmac.to_vec()).digest(), principal, period_ms };
-        cx.broker
-            .controller
-            .for_client(cx.origin.arrival)
-            .change_delegation_token(change)
-            .await
-            .map_err(|e| e.code())?
-            .map_err(|e| e.code())
+        cx.controller().change_delegation_token(change).await.map_err(|e| e.code())?.map_err(|e| e.code())
     };
     changed.await.map_or_else(|error| (error, NO_TIMESTAMP), |expiry_ms| (ErrorCode::None, expiry_ms))
 }
@@ -232,4 +227,29 @@ fn guard_create(request: CreateDelegationTokenRequest, access: &Arc<Access>) -> 
 
 fn token_label(access: &Access, hmac: &[u8]) -> String {
     resource_label("DELEGATION_TOKEN", access.token_id(hmac).unwrap_or_default())
+}
+
+/// Returns the owner of the new token, which defaults to the requester.
+fn owner(request: &CreateDelegationTokenRequest, requester: &Principal) -> Principal {
+    let kind = request.owner_principal_type.as_deref().unwrap_or_default().to_owned();
+    let name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty());
+    name.map_or_else(|| requester.clone(), |name| Principal { kind, name: name.to_owned() })
+}
+
+/// Returns a response with only the principals filled in, which both success and error responses contain.
+fn base_response(owner: &Principal, requester: &Principal, version: i16) -> CreateDelegationTokenResponse {
+    let mut response = CreateDelegationTokenResponse::default();
+    (response.principal_type, response.principal_name) = (text(&owner.kind), text(&owner.name));
+    if version >= FIRST_WITH_REQUESTER {
+        (response.token_requester_principal_type, response.token_requester_principal_name) =
+            split_principal(&requester.to_string());
+    }
+    [response.issue_timestamp_ms, response.expiry_timestamp_ms, response.max_timestamp_ms] = [NO_TIMESTAMP; 3];
+    response
+}
+
+/// Splits a principal string such as `User:alice` into its type and name.
+fn split_principal(principal: &str) -> (StrBytes, StrBytes) {
+    let (kind, name) = principal.split_once(':').unwrap_or_default();
+    (text(kind), text(name))
 }

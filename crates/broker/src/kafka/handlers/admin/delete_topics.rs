@@ -2,14 +2,13 @@
 
 use chronik_metadata::request::{DeleteTopicResult, DeleteTopics, TopicRef};
 use chronik_metadata_log::SubmitError;
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::delete_topics_response::DeletableTopicResult;
 use chronik_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
 
 use super::Context;
 use crate::cluster::reconciler::Stage;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::{QUOTA_EXCEEDED, TIMEOUT_NOT_POSITIVE, text, wire_name};
+use crate::kafka::handlers::{QUOTA_EXCEEDED, TIMEOUT_NOT_POSITIVE, wire_name};
 
 /// The first version that supports `THROTTLING_QUOTA_EXCEEDED` (KIP-599).
 const FIRST_WITH_STRICT_QUOTA: i16 = 5;
@@ -50,31 +49,23 @@ async fn handle(cx: &Context<'_>, request: DeleteTopicsRequest) -> DeleteTopicsR
     requested.sort();
     let mut topics: Vec<TopicRef> = Vec::with_capacity(requested.len());
     for duplicates in requested.chunk_by(|a, b| a == b) {
-        match duplicates {
-            [topic] => topics.push(topic.clone()),
-            [first, ..] => malformed.push(error_result(
-                first.clone(),
-                ErrorCode::InvalidRequest,
-                "the topic appears more than once in the request".into(),
-            )),
-            [] => {}
+        let topic = duplicates[0].clone();
+        if duplicates.len() == 1 {
+            topics.push(topic);
+        } else {
+            let message = "the topic appears more than once in the request";
+            malformed.push(error_result(topic, ErrorCode::InvalidRequest, message));
         }
     }
     if !cx.broker.settings.config().delete_topic_enable {
         // Versions before 3 do not support `TOPIC_DELETION_DISABLED`.
         let error = if cx.version() < 3 { ErrorCode::InvalidRequest } else { ErrorCode::TopicDeletionDisabled };
-        return respond(
-            topics
-                .into_iter()
-                .map(|topic| {
-                    error_result(topic, error, "topic deletion is disabled because delete.topic.enable is false".into())
-                })
-                .collect(),
-        );
+        let message = "topic deletion is disabled because delete.topic.enable is false";
+        return respond(topics.into_iter().map(|topic| error_result(topic, error, message)).collect());
     }
     if request.timeout_ms <= 0 {
         let error = ErrorCode::RequestTimedOut;
-        malformed.extend(topics.into_iter().map(|topic| error_result(topic, error, TIMEOUT_NOT_POSITIVE.into())));
+        malformed.extend(topics.into_iter().map(|topic| error_result(topic, error, TIMEOUT_NOT_POSITIVE)));
         return respond(malformed);
     }
     let image = cx.broker.controller.image();
@@ -87,21 +78,18 @@ async fn handle(cx: &Context<'_>, request: DeleteTopicsRequest) -> DeleteTopicsR
         .partition(|topic| cx.charge_mutation(partitions(topic), cx.version() >= FIRST_WITH_STRICT_QUOTA));
     let mut results: Vec<_> = match delete(cx, topics.clone()).await {
         Ok(results) => results.into_iter().map(topic_result).collect(),
-        Err(e) => {
-            let code = e.code();
-            topics.into_iter().map(|topic| error_result(topic, code, e.to_string())).collect()
-        }
+        Err(e) => topics.into_iter().map(|topic| error_result(topic, e.code(), e.to_string())).collect(),
     };
     results.extend(malformed);
     let error = ErrorCode::ThrottlingQuotaExceeded;
-    results.extend(throttled.into_iter().map(|topic| error_result(topic, error, QUOTA_EXCEEDED.into())));
+    results.extend(throttled.into_iter().map(|topic| error_result(topic, error, QUOTA_EXCEEDED)));
     respond(results)
 }
 
 /// Deletes the topics and waits until this broker has applied the change, so that it no longer serves them when the
 /// function returns.
 async fn delete(cx: &Context<'_>, topics: Vec<TopicRef>) -> Result<Vec<DeleteTopicResult>, SubmitError> {
-    let deleted = cx.broker.controller.for_client(cx.origin.arrival).delete_topics(DeleteTopics { topics }).await?;
+    let deleted = cx.controller().delete_topics(DeleteTopics { topics }).await?;
     cx.broker.reconciler.wait_for(Stage::Removals).await;
     Ok(deleted)
 }
@@ -120,7 +108,7 @@ fn topic_result(result: DeleteTopicResult) -> DeletableTopicResult {
     }
 }
 
-fn error_result(topic: TopicRef, error: ErrorCode, message: String) -> DeletableTopicResult {
+fn error_result(topic: TopicRef, error: ErrorCode, message: impl Into<String>) -> DeletableTopicResult {
     let result = DeletableTopicResult::default().with_error_code(error.code()).with_error_message(Some(text(message)));
     match topic {
         TopicRef::Name(name) => result.with_name(Some(wire_name(&name))),

@@ -7,10 +7,9 @@ use chronik_config::{
     DescribedConfig, describe_broker, describe_client_metrics, describe_cluster_defaults, describe_group,
     describe_topic,
 };
-use chronik_metadata::image::{Configs, MIN_INSYNC_REPLICAS};
+use chronik_metadata::image::MIN_INSYNC_REPLICAS;
 use chronik_metadata::placement::default_replication_factor;
 use chronik_metadata::request::ConfigResource;
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use chronik_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -20,11 +19,11 @@ use chronik_protocol::min_isr::MinIsr;
 use chronik_protocol::types::TopicName;
 
 use super::Context;
+use crate::context::settings::pairs;
 use crate::context::topics::{self, ResolvedTopic};
 use crate::context::wire::resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::kafka::handlers::admin::broker_loggers;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::text;
 
 /// The maximum number of groups and client metrics subscriptions in one request. Every name has default configs to
 /// describe, so the size of the cluster does not limit the response.
@@ -82,29 +81,28 @@ fn describe(
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<DescribedConfig>, (ErrorCode, Option<String>)> {
     let settings = &*cx.broker.settings.current();
+    let image = cx.broker.controller.image();
     match resource.resource_type {
         TOPIC => {
             let name = TopicName::new(&resource.resource_name)
                 .map_err(|e| (ErrorCode::InvalidTopicException, Some(e.to_string())))?;
-            let image = cx.broker.controller.image();
             let all = match topics::find_by_name(&image, name.as_str()).map_err(|error| (error, None))? {
                 ResolvedTopic::System(_) => {
                     let mut configs = image.topic_configs(name.as_str()).clone();
                     configs.insert("cleanup.policy".to_owned(), "compact".to_owned());
-                    describe_topic(settings, as_pairs(&configs))
+                    describe_topic(settings, pairs(&configs))
                 }
-                _ => describe_topic(settings, as_pairs(image.topic_configs(name.as_str()))),
+                _ => describe_topic(settings, pairs(image.topic_configs(name.as_str()))),
             };
             let partitions = image.topic(name.as_str()).into_iter().flat_map(|topic| topic.partitions());
             Ok(with_defaults_for(partitions.map(|partition| partition.replication_factor()).max().unwrap_or(1), all))
         }
         BROKER if resource.resource_name.is_empty() => {
-            let image = cx.broker.controller.image();
             let all = describe_cluster_defaults(&cx.broker.settings.cluster_wide_settings(&image));
             Ok(with_defaults_for(default_replication_factor(&image), all))
         }
         BROKER if resource.resource_name.parse() == Ok(cx.broker.settings.node_id()) => {
-            Ok(with_defaults_for(default_replication_factor(&cx.broker.controller.image()), describe_broker(settings)))
+            Ok(with_defaults_for(default_replication_factor(&image), describe_broker(settings)))
         }
         BROKER => {
             let message = format!(
@@ -117,17 +115,13 @@ fn describe(
         GROUP if resource.resource_name.is_empty() => {
             Err((ErrorCode::InvalidRequest, Some("Group name must not be empty".into())))
         }
-        GROUP => {
-            let image = cx.broker.controller.image();
-            Ok(describe_group(settings, as_pairs(image.group_configs(&resource.resource_name))))
-        }
+        GROUP => Ok(describe_group(settings, pairs(image.group_configs(&resource.resource_name)))),
         CLIENT_METRICS if resource.resource_name.is_empty() => {
             Err((ErrorCode::InvalidRequest, Some("Client metrics subscription name must not be empty".into())))
         }
         CLIENT_METRICS => {
-            let image = cx.broker.controller.image();
             let subscription = ConfigResource::ClientMetrics(resource.resource_name.to_string());
-            Ok(describe_client_metrics(as_pairs(image.configs(&subscription))))
+            Ok(describe_client_metrics(pairs(image.configs(&subscription))))
         }
         other => Err((ErrorCode::InvalidRequest, Some(format!("unsupported config resource type {other}")))),
     }
@@ -144,10 +138,6 @@ pub(super) fn with_defaults_for(replication_factor: usize, mut all: Vec<Describe
         }
     }
     all
-}
-
-fn as_pairs(configs: &Configs) -> impl Iterator<Item = (&str, &str)> {
-    configs.iter().map(|(key, value)| (key.as_str(), value.as_str()))
 }
 
 fn entry(described: DescribedConfig, synonyms: bool, documentation: bool) -> DescribeConfigsResourceResult {

@@ -6,7 +6,6 @@ use std::io;
 use chronik_env::log_limiter::LogLimiter;
 use chronik_env::task::blocking;
 use chronik_metadata::{Image, Topic};
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
@@ -16,7 +15,7 @@ use chronik_protocol::types::{BrokerId, PartitionId};
 use super::Context;
 use crate::context::log_limit::log_limited;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::{text, wire_name};
+use crate::kafka::handlers::wire_name;
 use crate::log_dir::DataDir;
 use crate::partitions::Partitions;
 

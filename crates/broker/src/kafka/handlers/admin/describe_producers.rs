@@ -3,7 +3,6 @@
 
 use std::collections::{HashMap, HashSet};
 
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
 use chronik_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
 use chronik_protocol::types::PartitionId;
@@ -45,7 +44,7 @@ async fn handle(cx: &Context<'_>, request: DescribeProducersRequest) -> Describe
                 None => Err(ErrorCode::UnknownTopicOrPartition),
             };
             partitions.push(match partition {
-                Ok(partition) => response.with_active_producers(partition.with_producers(|all| {
+                Ok(partition) => response.with_active_producers(partition.unlocked().await.with_producers(|all| {
                     let state = |(producer_id, state): (i64, &chronik_storage::producers::ProducerState)| {
                         ProducerState::default()
                             .with_producer_id(producer_id)

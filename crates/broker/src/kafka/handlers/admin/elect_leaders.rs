@@ -3,23 +3,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_metadata::Image;
 use chronik_metadata::error::ElectLeaderError;
 use chronik_metadata::request::ElectLeaders;
-use chronik_protocol::error::ErrorCode;
+use chronik_protocol::messages::elect_leaders_request::TopicPartitions;
 use chronik_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use chronik_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
 use chronik_protocol::types::PartitionId;
 
 use super::Context;
 use crate::context::topics::{self, ResolvedTopic};
-use crate::context::wire::elections::{error_response, result};
-use crate::context::wire::text;
 use crate::kafka::handlers::prelude::*;
+use crate::kafka::handlers::wire_name;
 
 /// The `election_type` value for a preferred leader election.
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
+/// The first version with a top-level error code.
+const FIRST_WITH_ERROR: i16 = 1;
 
 define_api! {
     ElectLeadersRequest => async handle;
@@ -68,13 +68,13 @@ async fn handle(cx: &Context<'_>, request: ElectLeadersRequest) -> ElectLeadersR
         }
     }
     let election = ElectLeaders { unclean, partitions: (!is_for_all_partitions).then_some(partitions) };
-    let elected = match cx.broker.controller.for_client(cx.origin.arrival).elect_leaders(election).await {
+    let elected = match cx.controller().elect_leaders(election).await {
         Ok(elected) => elected,
         Err(e) => return error_response(request.topic_partitions, cx.version(), e.code(), &e.to_string()),
     };
     let image = cx.broker.controller.image();
     for elected in elected {
-        let Some(name) = name_of(&image, elected.topic_id) else { continue };
+        let Some(name) = image.topic_by_id(elected.topic_id).map(|topic| wire_name(topic.name())) else { continue };
         let (error, reason) = match elected.result {
             Ok(_) => (ErrorCode::None, ""),
             // A request for all partitions omits those that needed no election.
@@ -101,17 +101,32 @@ async fn handle(cx: &Context<'_>, request: ElectLeadersRequest) -> ElectLeadersR
     ElectLeadersResponse::default().with_replica_election_results(topics.collect())
 }
 
-fn name_of(image: &Image, topic_id: chronik_protocol::Uuid) -> Option<TopicName> {
-    Some(TopicName(text(image.topic_by_id(topic_id)?.name().to_owned())))
+fn guard(request: ElectLeadersRequest, access: &Arc<Access>) -> Guarded<ElectLeadersRequest> {
+    if access.authorize_cluster(Operation::Alter) {
+        return Ok(Allowed::whole(request));
+    }
+    let (error, message) = cluster_error();
+    Err(error_response(request.topic_partitions, access.version, error, &message))
 }
 
-fn guard(request: ElectLeadersRequest, access: &Arc<Access>) -> Guarded<ElectLeadersRequest> {
-    match access.authorize_cluster(Operation::Alter) {
-        true => Ok(Allowed::whole(request)),
-        false => {
-            let error = ErrorCode::ClusterAuthorizationFailed;
-            let message = "Cluster authorization failed.";
-            Err(error_response(request.topic_partitions, access.version, error, message))
-        }
-    }
+/// Returns the response for a request that failed as a whole. The error is set on every partition, because v0 has no
+/// top-level error code.
+fn error_response(
+    requested: Option<Vec<TopicPartitions>>,
+    version: i16,
+    error: ErrorCode,
+    reason: &str,
+) -> ElectLeadersResponse {
+    let topics = requested.into_iter().flatten().map(|topic| {
+        let partitions = topic.partitions.into_iter().map(|index| result(PartitionId(index), error, reason));
+        ReplicaElectionResult::default().with_topic(topic.topic).with_partition_result(partitions.collect())
+    });
+    let response = ElectLeadersResponse::default().with_replica_election_results(topics.collect());
+    if version < FIRST_WITH_ERROR { response } else { response.with_error_code(error.code()) }
+}
+
+/// Returns the result for one partition. `reason` is omitted if there is no error.
+fn result(index: PartitionId, error: ErrorCode, reason: &str) -> PartitionResult {
+    let message = (error != ErrorCode::None).then(|| text(reason.to_owned()));
+    PartitionResult::default().with_partition_id(index.0).with_error_code(error.code()).with_error_message(message)
 }

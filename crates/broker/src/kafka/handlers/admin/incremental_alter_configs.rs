@@ -1,7 +1,6 @@
 //! Handler for IncrementalAlterConfigs (44, KIP-339), which applies SET, DELETE, APPEND and SUBTRACT to individual
 //! config keys.
 
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use chronik_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use chronik_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
@@ -10,7 +9,6 @@ use super::Context;
 use super::config_changes::{ResourceAlteration, alter_resources};
 use super::config_operation::{AlterConfigError, Operation, invalid_request};
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::text;
 
 define_api! {
     IncrementalAlterConfigsRequest => async handle;

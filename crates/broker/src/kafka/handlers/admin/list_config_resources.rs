@@ -1,14 +1,12 @@
 //! Handler for ListConfigResources (74, KIP-714 and KIP-1142), which lists the resources that have configs.
 
 use chronik_metadata::image::{RESOURCE_CLIENT_METRICS, RESOURCE_GROUP};
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::list_config_resources_response::ConfigResource;
 use chronik_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 
 use super::Context;
 use crate::context::wire::resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::text;
 
 /// All supported resource types. A request with an empty type list selects all of them.
 const ALL_TYPES: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];

@@ -56,3 +56,10 @@ pub(crate) struct Services {
     /// Allows only one DescribeLogDirs scan on the blocking thread pool at a time.
     pub(crate) log_dir_scan_lock: Arc<Mutex<()>>,
 }
+
+impl Context<'_> {
+    /// Returns the handle through which the client's changes are submitted.
+    fn controller(&self) -> ControllerHandle {
+        self.broker.controller.for_client(self.origin.arrival)
+    }
+}

@@ -18,7 +18,7 @@ use tracing::info;
 
 use super::Context;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::{text, wire_name};
+use crate::kafka::handlers::wire_name;
 
 define_api! {
     AlterPartitionReassignmentsRequest => async alter;
@@ -51,13 +51,12 @@ async fn alter(cx: &Context<'_>, request: AlterPartitionReassignmentsRequest) ->
     });
     let alteration =
         AlterPartitionReassignments { partitions: reassignments.collect(), allow_replication_factor_change };
-    let mut results =
-        match cx.broker.controller.for_client(cx.origin.arrival).alter_partition_reassignments(alteration).await {
-            Ok(results) => results.into_iter(),
-            Err(e) => {
-                return response.with_error_code(e.code().code()).with_error_message(Some(text(e.to_string())));
-            }
-        };
+    let mut results = match cx.controller().alter_partition_reassignments(alteration).await {
+        Ok(results) => results.into_iter(),
+        Err(e) => {
+            return response.with_error_code(e.code().code()).with_error_message(Some(text(e.to_string())));
+        }
+    };
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(&mut results).map(|(requested, result)| {
             let response = ReassignablePartitionResponse::default().with_partition_index(requested.partition_index);

@@ -6,7 +6,6 @@ use chronik_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerRespon
 
 use super::Context;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::text;
 
 define_api! {
     UnregisterBrokerRequest => async handle;
@@ -21,7 +20,7 @@ define_api! {
 async fn handle(cx: &Context<'_>, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
     let request = UnregisterBroker { broker_id: request.broker_id };
     let response = UnregisterBrokerResponse::default();
-    match cx.broker.controller.for_client(cx.origin.arrival).unregister_broker(request).await {
+    match cx.controller().unregister_broker(request).await {
         Ok(Ok(())) => response.with_error_message(None),
         Ok(Err(e)) => response.with_error_code(e.code().code()).with_error_message(Some(text(e.to_string()))),
         Err(e) => response.with_error_code(e.code().code()).with_error_message(Some(text(e.to_string()))),

@@ -2,14 +2,12 @@
 
 use chronik_metadata::request::{FeatureUpdate, UpdateFeatures, UpgradeType};
 use chronik_protocol::StrBytes;
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::update_features_request::FeatureUpdateKey;
 use chronik_protocol::messages::update_features_response::UpdatableFeatureResult;
 use chronik_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
 use super::Context;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::text;
 
 /// The first version whose response has only a top-level error code and no per-feature results.
 const FIRST_WITHOUT_RESULTS: i16 = 2;
@@ -32,7 +30,7 @@ async fn handle(cx: &Context<'_>, request: UpdateFeaturesRequest) -> UpdateFeatu
         updates: request.feature_updates.iter().map(update).collect(),
         validate_only: request.validate_only,
     };
-    match cx.broker.controller.for_client(cx.origin.arrival).update_features(updates).await {
+    match cx.controller().update_features(updates).await {
         Ok(Ok(())) => {
             let names = if cx.version() < FIRST_WITHOUT_RESULTS { names } else { Vec::new() };
             UpdateFeaturesResponse::default()

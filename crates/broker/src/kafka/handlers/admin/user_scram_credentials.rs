@@ -1,6 +1,6 @@
 //! Handlers for DescribeUserScramCredentials (50) and AlterUserScramCredentials (51). See KIP-554.
 //!
-//! For backups, private tagged fields export and import the keys of a credential (decision 0058). The field
+//! For backups, private tagged fields export and import the keys of a credential (`docs/decisions/tools.md`). The field
 //! `scram_keys` contains the stored key, followed by the server key.
 
 use std::collections::BTreeMap;
@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use chronik_config::{InterBrokerConfig, NodeListener};
 use chronik_metadata::image::{ScramCredentials, scram_hash, scram_mechanism};
 use chronik_metadata::request::{AlterScramCredentials, NewCredential, ScramChange};
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use chronik_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use chronik_protocol::messages::describe_user_scram_credentials_response::{
@@ -24,7 +23,6 @@ use chronik_security::scram::{Credential, Hash};
 
 use super::Context;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::text;
 
 const INTER_BROKER_CREDENTIAL_ERROR: &str = "this credential is used for inter-broker authentication and cannot be altered through this API; change it in \
      sasl.jaas.config on every node";
@@ -144,13 +142,8 @@ async fn alter(cx: &Context<'_>, request: AlterUserScramCredentialsRequest) -> A
         deletions.chain(upsertions).partition(|change| is_inter_broker_credential(cx, &change.user, change.mechanism));
     let salt_secret = cx.broker.env.random.uuid().into_bytes().to_vec();
     let users: Vec<_> = changes.iter().map(|change| change.user.clone()).collect();
-    let mut results: BTreeMap<_, _> = match cx
-        .broker
-        .controller
-        .for_client(cx.origin.arrival)
-        .alter_scram_credentials(AlterScramCredentials { changes, salt_secret, bootstrap_only: false })
-        .await
-    {
+    let alteration = AlterScramCredentials { changes, salt_secret, bootstrap_only: false };
+    let mut results: BTreeMap<_, _> = match cx.controller().alter_scram_credentials(alteration).await {
         Ok(results) => {
             results.into_iter().map(|(user, result)| (user, result.map_err(|e| (e.code(), e.to_string())))).collect()
         }
@@ -158,6 +151,10 @@ async fn alter(cx: &Context<'_>, request: AlterUserScramCredentialsRequest) -> A
     };
     let rejection = (ErrorCode::UnacceptableCredential, INTER_BROKER_CREDENTIAL_ERROR.to_owned());
     results.extend(inter_broker_changes.into_iter().map(|change| (change.user, Err(rejection.clone()))));
+    alter_response(results)
+}
+
+fn alter_response(results: BTreeMap<String, Result<(), (ErrorCode, String)>>) -> AlterUserScramCredentialsResponse {
     let results = results.into_iter().map(|(user, result)| {
         let entry = AlterUserScramCredentialsResult::default().with_user(text(user));
         match result {
@@ -211,12 +208,5 @@ fn guard_alter(
     }
     let deleted = request.deletions.into_iter().map(|deletion| deletion.name);
     let set = request.upsertions.into_iter().map(|upsertion| upsertion.name);
-    let mut users: Vec<_> = deleted.chain(set).collect();
-    users.sort_unstable();
-    users.dedup();
-    let results = users.into_iter().map(|user| {
-        let result = AlterUserScramCredentialsResult::default().with_user(user);
-        result.with_error_code(CLUSTER_DENIED).with_error_message(cluster_message())
-    });
-    Err(AlterUserScramCredentialsResponse::default().with_results(results.collect()))
+    Err(alter_response(deleted.chain(set).map(|user| (user.to_string(), Err(cluster_error()))).collect()))
 }

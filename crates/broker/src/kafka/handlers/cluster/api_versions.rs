@@ -1,11 +1,10 @@
 //! Handler for ApiVersions (18), which reports the supported API versions and features. Clients may send it before they
 //! authenticate.
 
-use chronik_metadata::feature_level::{LATEST_LEVEL, base_level};
+use chronik_metadata::feature_level::{BASE_LEVEL, LATEST_LEVEL};
 use chronik_metadata::features::FEATURES;
 use chronik_protocol::StrBytes;
 use chronik_protocol::api;
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use chronik_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 
@@ -20,7 +19,8 @@ pub(crate) const KEY: i16 = ApiVersionsRequest::KEY;
 const FIRST_WITH_FEATURES: i16 = 3;
 /// The first version in which a supported feature may have a minimum version of 0.
 const FIRST_WITH_VERSION_0: i16 = 4;
-/// The name under which Chronik's own feature level is listed next to Kafka's features (decision 0061).
+/// The name under which Chronik's own feature level is listed next to Kafka's features
+/// (`docs/decisions/operations.md`).
 const FEATURE_LEVEL_NAME: &str = "chronik.feature.level";
 
 define_api! {
@@ -59,7 +59,7 @@ fn with_features(response: ApiVersionsResponse, cx: &Context<'_>) -> ApiVersions
     let image = cx.broker.controller.image();
     let to_i16 = |level: u32| i16::try_from(level).unwrap_or(i16::MAX);
     let max_level = cx.broker.settings.config().supported_feature_level.unwrap_or(LATEST_LEVEL);
-    let own = (FEATURE_LEVEL_NAME, to_i16(base_level())..=to_i16(max_level), to_i16(image.feature_level()));
+    let own = (FEATURE_LEVEL_NAME, to_i16(BASE_LEVEL)..=to_i16(max_level), to_i16(image.feature_level()));
     let kafka = FEATURES.iter().map(|feature| {
         (feature.name, feature.supported.clone(), image.finalized_level(feature.name).try_into().unwrap_or(i16::MAX))
     });

@@ -38,7 +38,7 @@ impl AutoCreator {
         // aside data of a topic with this name (in `stray/`), which should be restored instead. Clients of every
         // version retry on `UNKNOWN_TOPIC_OR_PARTITION`, and the quota may allow the creation by then.
         if is_internal(name)
-            || cx.broker.partitions.strays().has_topic(name)
+            || cx.broker.partitions.log_dir().strays().has_topic(name)
             || !charge_topic_creation(cx, &topic, &defaults, true)
         {
             return Err(ErrorCode::UnknownTopicOrPartition);

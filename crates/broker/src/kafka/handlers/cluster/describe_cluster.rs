@@ -1,15 +1,14 @@
 //! Handler for DescribeCluster (60, KIP-700), which reports the brokers and the controller. Fenced brokers are included
 //! on request (KIP-1073). On a controller listener, it reports the controllers instead (KIP-919).
 
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use chronik_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use chronik_protocol::types::BrokerId;
 
 use super::Context;
 use crate::cluster::lifecycle::NodeEndpoint;
+use crate::kafka::handlers::operations;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::{operations, text};
 
 /// The `endpoint_type` values (KIP-919): 1 requests broker endpoints and 2 requests controller endpoints.
 const BROKERS: i8 = 1;
@@ -59,7 +58,10 @@ fn handle(cx: &Context<'_>, request: DescribeClusterRequest) -> DescribeClusterR
         .with_cluster_id(text(&cx.broker.identity.cluster_id))
         .with_controller_id(controller_id)
         .with_brokers(brokers.collect())
-        .with_cluster_authorized_operations(operations::on_cluster(request.include_cluster_authorized_operations))
+        .with_cluster_authorized_operations(operations::on(
+            ResourceType::Cluster,
+            request.include_cluster_authorized_operations,
+        ))
 }
 
 fn guard(request: DescribeClusterRequest, access: &Arc<Access>) -> Guarded<DescribeClusterRequest> {

@@ -5,7 +5,6 @@ use chronik_metadata::availability::Redundancy;
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata_log::MemberState;
 use chronik_protocol::Uuid;
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_quorum_response::{Listener, Node, PartitionData, ReplicaState, TopicData};
 use chronik_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use chronik_protocol::replica_image::ReplicaImage;
@@ -14,7 +13,6 @@ use chronik_protocol::types::{BrokerId, Offset};
 use super::Context;
 use crate::context::topics::META;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::text;
 
 /// Kafka's topic name for the metadata log, which Kafka's tools use in requests.
 const CLUSTER_METADATA: &str = "__cluster_metadata";

@@ -1,7 +1,5 @@
 //! Handler for DescribeTopicPartitions (75, KIP-966), which describes topics in pages using a cursor.
 
-use chronik_metadata::Image;
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
@@ -48,51 +46,30 @@ fn handle(cx: &Context<'_>, request: DescribeTopicPartitionsRequest) -> Describe
     names.sort_unstable();
     names.dedup();
 
-    let mut page = Page { remaining: limit, topics: Vec::new(), next: None };
+    let describer = TopicDescriber::new(&image, cx.broker.controller_id(&image));
+    let mut response = DescribeTopicPartitionsResponse::default().with_next_cursor(None);
+    let mut remaining = limit;
     for name in names {
-        if page.remaining == 0 {
-            page.next = Some((name, 0));
-            break;
+        let cursor =
+            |index: usize| Cursor::default().with_topic_name(wire_name(&name)).with_partition_index(index as i32);
+        if remaining == 0 {
+            return response.with_next_cursor(Some(cursor(0)));
         }
-        let first = if name == from_topic { from_partition } else { 0 };
-        page.add(cx, &image, &name, first);
-        if page.next.is_some() {
-            break;
-        }
-    }
-    DescribeTopicPartitionsResponse::default().with_topics(page.topics).with_next_cursor(
-        page.next.map(|(name, index)| {
-            Cursor::default().with_topic_name(wire_name(&name)).with_partition_index(index as i32)
-        }),
-    )
-}
-
-struct Page {
-    remaining: usize,
-    topics: Vec<DescribeTopicPartitionsResponseTopic>,
-    next: Option<(String, usize)>,
-}
-
-impl Page {
-    fn add(&mut self, cx: &Context<'_>, image: &Image, name: &str, first: usize) {
-        let Ok(topic) = topics::find_by_name(image, name) else {
-            let error = if TopicName::new(name).is_err() {
-                ErrorCode::InvalidTopicException
-            } else {
-                ErrorCode::UnknownTopicOrPartition
-            };
-            self.topics.push(error_topic(name, error));
-            return;
+        let Ok(topic) = topics::find_by_name(&image, &name) else {
+            let is_valid = TopicName::new(name.as_str()).is_ok();
+            let error = if is_valid { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::InvalidTopicException };
+            response.topics.push(error_topic(&name, error));
+            continue;
         };
-        let count = topic.partition_count();
-        let end = count.min(first.saturating_add(self.remaining));
-        self.remaining -= end.saturating_sub(first);
-        if end < count {
-            self.next = Some((name.to_owned(), end));
+        let first = if name == from_topic { from_partition } else { 0 };
+        let end = topic.partition_count().min(first.saturating_add(remaining));
+        remaining -= end.saturating_sub(first);
+        response.topics.push(describe(&describer, &topic, first.min(end)..end));
+        if end < topic.partition_count() {
+            return response.with_next_cursor(Some(cursor(end)));
         }
-        let describer = TopicDescriber::new(image, cx.broker.controller_id(image));
-        self.topics.push(describe(&describer, &topic, first.min(end)..end));
     }
+    response
 }
 
 fn error_topic(name: &str, error: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
@@ -113,7 +90,7 @@ fn describe(
         .with_topic_id(topic.id())
         .with_is_internal(is_internal(topic.name()))
         .with_partitions(partitions.collect())
-        .with_topic_authorized_operations(operations::ON_TOPIC)
+        .with_topic_authorized_operations(operations::on(ResourceType::Topic, true))
 }
 
 fn describe_partition(
@@ -141,10 +118,7 @@ fn describe_partition(
 fn guard(mut request: DescribeTopicPartitionsRequest, access: &Arc<Access>) -> Guarded<DescribeTopicPartitionsRequest> {
     let wants_all_topics = request.topics.is_empty();
     let denied = take_denied(&mut request.topics, |topic| access.authorize_topic(Operation::Describe, &topic.name));
-    let denied_topics = denied.into_iter().map(|topic| {
-        let response = DescribeTopicPartitionsResponseTopic::default().with_error_code(TOPIC_DENIED);
-        response.with_name(Some(topic.name)).with_topic_authorized_operations(i32::MIN)
-    });
+    let denied_topics = denied.iter().map(|topic| error_topic(&topic.name, ErrorCode::TopicAuthorizationFailed));
     let denied_topics: Vec<_> = denied_topics.collect();
     if request.topics.is_empty() && !wants_all_topics {
         // Every topic was denied. The request cannot be passed on, because an empty list means all topics.

@@ -1,22 +1,18 @@
 //! Handler for FindCoordinator (10). A transactional ID is mapped to its coordinator like a group ID.
 
-use chronik_protocol::error::ErrorCode;
+use chronik_protocol::StrBytes;
 use chronik_protocol::messages::find_coordinator_response::Coordinator;
 use chronik_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use chronik_protocol::types::BrokerId;
 
 use super::Context;
-use crate::cluster::lifecycle::NodeEndpoint;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::text;
 
 /// The first version that looks up multiple keys in one request (KIP-699).
 const FIRST_BATCHED: i16 = 4;
 /// The `key_type` value for a group ID.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
-
-type CoordinatorLookup = Result<NodeEndpoint, (ErrorCode, &'static str)>;
 
 define_api! {
     FindCoordinatorRequest => handle;
@@ -27,53 +23,35 @@ define_api! {
 
 fn handle(cx: &Context<'_>, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
     let image = cx.broker.controller.image();
-    let brokers = match request.key_type {
-        TRANSACTION if !image.supports_transactions() => {
-            Err((ErrorCode::CoordinatorNotAvailable, "transactions are not available until all nodes are upgraded"))
+    let brokers = cx.broker.advertised.unfenced_brokers(&image, cx.origin);
+    let find = |key: StrBytes| {
+        if ![GROUP, TRANSACTION].contains(&request.key_type) {
+            return not_found(key, ErrorCode::InvalidRequest, Some("unknown coordinator key type"));
         }
-        GROUP | TRANSACTION => Ok(cx.broker.advertised.unfenced_brokers(&image, cx.origin)),
-        _ => Err((ErrorCode::InvalidRequest, "unknown coordinator key type")),
-    };
-    let find = |key: &str| -> CoordinatorLookup {
-        let chosen = image.coordinator_of(key);
-        let found = brokers.as_ref().map_err(|error| *error)?.iter().find(|node| Some(node.id) == chosen);
-        found.cloned().ok_or((
-            ErrorCode::CoordinatorNotAvailable,
-            "the coordinator is offline or has no endpoint for this listener",
-        ))
+        let chosen = image.coordinator_of(&key);
+        let Some(node) = brokers.iter().find(|node| Some(node.id) == chosen) else {
+            let reason = "the coordinator is offline or has no endpoint for this listener";
+            return not_found(key, ErrorCode::CoordinatorNotAvailable, Some(reason));
+        };
+        let found = Coordinator::default().with_key(key).with_error_message(None);
+        found.with_node_id(node.id).with_host(text(&node.host)).with_port(node.port.into())
     };
     if cx.version() < FIRST_BATCHED {
-        let response = FindCoordinatorResponse::default();
-        return match find(&request.key) {
-            Ok(node) => response
-                .with_node_id(node.id)
-                .with_host(text(node.host))
-                .with_port(node.port.into())
-                .with_error_message(None),
-            Err((error, reason)) => response
-                .with_error_code(error.code())
-                .with_error_message((cx.version() > 0).then(|| text(reason)))
-                .with_node_id(BrokerId::NONE)
-                .with_port(-1),
-        };
+        return unbatched(find(request.key));
     }
-    let coordinators = request.coordinator_keys.into_iter().map(|key| {
-        let found = find(&key);
-        let coordinator = Coordinator::default().with_key(key);
-        match found {
-            Ok(node) => coordinator
-                .with_node_id(node.id)
-                .with_host(text(node.host))
-                .with_port(node.port.into())
-                .with_error_message(None),
-            Err((error, reason)) => coordinator
-                .with_error_code(error.code())
-                .with_error_message(Some(text(reason)))
-                .with_node_id(BrokerId::NONE)
-                .with_port(-1),
-        }
-    });
-    FindCoordinatorResponse::default().with_coordinators(coordinators.collect())
+    FindCoordinatorResponse::default().with_coordinators(request.coordinator_keys.into_iter().map(find).collect())
+}
+
+fn not_found(key: StrBytes, error: ErrorCode, reason: Option<&str>) -> Coordinator {
+    let coordinator = Coordinator::default().with_key(key).with_node_id(BrokerId::NONE).with_port(-1);
+    coordinator.with_error_code(error.code()).with_error_message(reason.map(text))
+}
+
+/// Returns the response for a version before [`FIRST_BATCHED`].
+fn unbatched(
+    Coordinator { node_id, host, port, error_code, error_message, .. }: Coordinator,
+) -> FindCoordinatorResponse {
+    FindCoordinatorResponse { node_id, host, port, error_code, error_message, ..Default::default() }
 }
 
 fn guard(mut request: FindCoordinatorRequest, access: &Arc<Access>) -> Guarded<FindCoordinatorRequest> {
@@ -89,17 +67,11 @@ fn guard(mut request: FindCoordinatorRequest, access: &Arc<Access>) -> Guarded<F
     if access.version < FIRST_BATCHED {
         return match is_allowed(&request.key) {
             true => Ok(Allowed::whole(request)),
-            false => {
-                let response = FindCoordinatorResponse::default().with_error_code(error.code());
-                Err(response.with_error_message(None).with_node_id(BrokerId(-1)).with_port(-1))
-            }
+            false => Err(unbatched(not_found(request.key, error, None))),
         };
     }
     let denied = take_denied(&mut request.coordinator_keys, |key| is_allowed(key));
     Ok(Allowed::with(request, move |response| {
-        response.coordinators.extend(denied.into_iter().map(|key| {
-            let coordinator = Coordinator::default().with_key(key).with_error_code(error.code());
-            coordinator.with_error_message(None).with_node_id(BrokerId(-1)).with_port(-1)
-        }));
+        response.coordinators.extend(denied.into_iter().map(|key| not_found(key, error, None)));
     }))
 }

@@ -5,7 +5,6 @@ use std::collections::HashSet;
 
 use chronik_metadata::Image;
 use chronik_protocol::Uuid;
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
 use chronik_protocol::messages::metadata_response::{MetadataResponseBroker, MetadataResponseTopic};
 use chronik_protocol::messages::{MetadataRequest, MetadataResponse};
@@ -18,7 +17,7 @@ use super::topic_metadata::TopicDescriber;
 use crate::cluster::lifecycle::NodeEndpoint;
 use crate::context::topics::{self, ResolvedTopic};
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::{operations, text, wire_name};
+use crate::kafka::handlers::{operations, wire_name};
 use crate::limits::offload::offload_if_many;
 
 /// The first version with the `allow_auto_topic_creation` field.
@@ -36,27 +35,24 @@ fn normalize_topic_list(request: &mut MetadataRequest, version: i16) {
 const FIRST_WITH_NULL_NAME: i16 = 12;
 
 define_api! {
-    MetadataRequest => async normalize_and_handle;
+    MetadataRequest => async handle;
     handled_by: AnyBroker, listeners: BrokerOnly, scheduling: Sequential, reads: Quorum, throttling: Always,
     permission: "DESCRIBE on the topic; to auto-create a topic, also CREATE on the topic or the cluster", guard: guard,
     cost: described_partitions, audit: None,
 }
 
-async fn normalize_and_handle<'a>(cx: &Context<'a>, mut request: MetadataRequest) -> CacheableMetadata<'a> {
+async fn handle<'a>(cx: &Context<'a>, mut request: MetadataRequest) -> CacheableMetadata<'a> {
     // If there is an authorizer, the guard has already normalized the list.
     if cx.access.is_none() {
         normalize_topic_list(&mut request, cx.version());
     }
-    handle(cx, request).await
-}
 
-async fn handle<'a>(cx: &Context<'a>, request: MetadataRequest) -> CacheableMetadata<'a> {
-    let operations = operations::on_topic(request.include_topic_authorized_operations);
+    let operations = operations::on(ResourceType::Topic, request.include_topic_authorized_operations);
     let topics = match request.topics.as_deref() {
         None => Vec::new(),
         Some(requested) => {
             // Versions before 4 have no `allow_auto_topic_creation` field and always allow creation.
-            let may_create = cx.version() < 4 || request.allow_auto_topic_creation;
+            let may_create = cx.version() < FIRST_WITH_AUTO_CREATE_FLAG || request.allow_auto_topic_creation;
             describe_requested_topics(cx, requested, may_create, operations).await
         }
     };
@@ -74,7 +70,10 @@ async fn handle<'a>(cx: &Context<'a>, request: MetadataRequest) -> CacheableMeta
         .with_cluster_id(Some(text(&cx.broker.identity.cluster_id)))
         .with_controller_id(cx.broker.controller_id(&image))
         .with_topics(topics)
-        .with_cluster_authorized_operations(operations::on_cluster(request.include_cluster_authorized_operations));
+        .with_cluster_authorized_operations(operations::on(
+            ResourceType::Cluster,
+            request.include_cluster_authorized_operations,
+        ));
     let all = wants_all_topics.then_some(AllTopics { image, operations, cache: &cx.broker.all_topics });
     let is_filtered = cx.access.is_some_and(|access| !access.is_super_user());
     if let Some(all) = all.as_ref().filter(|all| is_filtered || all.cached(&response, cx.version()).is_none()) {
@@ -111,7 +110,7 @@ async fn describe_requested_topics(
         responses.push(match name {
             Some(name) => by_name(cx, name, creator.as_mut(), operations).await,
             // Lookup by topic ID requires v12 (KIP-516). In earlier versions a null name is invalid.
-            None if cx.version() < 12 => null_name_error(),
+            None if cx.version() < 12 => error_topic(Some(""), ErrorCode::InvalidRequest),
             None => by_id(cx, id, operations),
         });
     }
@@ -128,37 +127,29 @@ async fn by_name(
     if let Ok(topic) = topics::find_by_name(&image, name) {
         return describe(cx, &image, &topic, operations);
     }
-    let error = if TopicName::new(name).is_err() {
-        ErrorCode::InvalidTopicException
-    } else if let Some(creator) = creator {
-        match creator.create(cx, name).await {
-            Ok(()) => {
-                let image = cx.broker.controller.image();
-                match image.topic(name) {
-                    Some(topic) => return describe(cx, &image, &ResolvedTopic::Topic(topic), operations),
-                    // The topic was deleted immediately after its creation.
-                    None => ErrorCode::UnknownTopicOrPartition,
-                }
-            }
-            Err(error) => error,
-        }
-    } else {
-        ErrorCode::UnknownTopicOrPartition
-    };
-    MetadataResponseTopic::default()
-        .with_error_code(error.code())
-        .with_name(Some(wire_name(name)))
-        .with_topic_authorized_operations(operations::NOT_REQUESTED)
+    if TopicName::new(name).is_err() {
+        return error_topic(Some(name), ErrorCode::InvalidTopicException);
+    }
+    let Some(creator) = creator else { return error_topic(Some(name), ErrorCode::UnknownTopicOrPartition) };
+    if let Err(error) = creator.create(cx, name).await {
+        return error_topic(Some(name), error);
+    }
+    let image = cx.broker.controller.image();
+    match image.topic(name) {
+        Some(topic) => describe(cx, &image, &ResolvedTopic::Topic(topic), operations),
+        // The topic was deleted immediately after its creation.
+        None => error_topic(Some(name), ErrorCode::UnknownTopicOrPartition),
+    }
 }
 
 fn describe(cx: &Context<'_>, image: &Image, topic: &ResolvedTopic<'_>, operations: i32) -> MetadataResponseTopic {
     TopicDescriber::new(image, cx.broker.controller_id(image)).topic(topic, operations)
 }
 
-fn null_name_error() -> MetadataResponseTopic {
+fn error_topic(name: Option<&str>, error: ErrorCode) -> MetadataResponseTopic {
     MetadataResponseTopic::default()
-        .with_error_code(ErrorCode::InvalidRequest.code())
-        .with_name(Some(wire_name("")))
+        .with_error_code(error.code())
+        .with_name(name.map(wire_name))
         .with_topic_authorized_operations(operations::NOT_REQUESTED)
 }
 
@@ -166,11 +157,7 @@ fn by_id(cx: &Context<'_>, id: Uuid, operations: i32) -> MetadataResponseTopic {
     let image = cx.broker.controller.image();
     match topics::find_by_id(&image, id) {
         Ok(topic) => describe(cx, &image, &topic, operations),
-        Err(error) => MetadataResponseTopic::default()
-            .with_error_code(error.code())
-            .with_name(None)
-            .with_topic_id(id)
-            .with_topic_authorized_operations(operations::NOT_REQUESTED),
+        Err(error) => error_topic(None, error).with_topic_id(id),
     }
 }
 

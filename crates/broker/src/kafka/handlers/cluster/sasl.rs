@@ -1,14 +1,12 @@
 //! Error responses for SaslHandshake (17) and SaslAuthenticate (36) requests that arrive outside an authentication
 //! exchange: the listener does not use SASL, or the client has already authenticated.
 
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 
 use super::Context;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::text;
 
 define_api! {
     SaslHandshakeRequest => handshake;

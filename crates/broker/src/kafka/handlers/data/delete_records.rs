@@ -67,7 +67,7 @@ async fn handle(cx: &Context<'_>, request: DeleteRecordsRequest) -> DeleteRecord
         topics.push((topic, partitions));
     }
 
-    let (mut committed, failure) = cx.broker.partitions.commit_log_starts(&changes).await;
+    let (mut committed, failure) = cx.broker.partitions.retention.commit_log_starts(&changes).await;
     if let Some(e) = failure {
         log_limited!(cx.broker.env.log_limiter, warn, cx.origin.peer.ip(), host = %cx.origin.peer.ip(),
             "failed to delete records because the controller request failed: {e}");
@@ -115,7 +115,7 @@ async fn prepare(
 ) -> Result<Deletion, ErrorCode> {
     let image = cx.broker.controller.cluster_image();
     let (partition, topic_id) = find(cx, &image, topic, index).await?;
-    let policy = partition.config().cleanup_policy;
+    let policy = partition.unlocked().await.config().cleanup_policy;
     if policy.compact && !policy.delete {
         return Err(ErrorCode::PolicyViolation);
     }
@@ -129,12 +129,12 @@ async fn prepare(
     }
     let mut change = None;
     if offset > offsets.log_start {
-        if *has_timed_out || !cx.broker.partitions.wait_for_reported_markers(&partition, offset).await {
+        if *has_timed_out || !cx.broker.partitions.retention.wait_for_reported_markers(&partition, offset).await {
             *has_timed_out = true;
             return Err(ErrorCode::RequestTimedOut);
         }
         // The controller rejects the deletion if leadership has changed since the offsets were read.
-        change = Some(ChangeLogStart { topic_id, partition: index, offset, leader_epoch: Some(offsets.leader_epoch) });
+        change = Some(ChangeLogStart { topic_id, partition: index, offset, leader_epoch: offsets.leader_epoch });
     }
     Ok(Deletion { partition, log_start: offsets.log_start, change, is_partial: deletes_all && !is_current })
 }

@@ -4,7 +4,7 @@
 //! idempotent producer. But the offset or the missing batches may be on a newer leader that this broker does not know
 //! about, because the broker was paused, isolated, or out of disk space for its metadata. KIP-320 protects only clients
 //! that send a leader epoch and already know the newer one. For the same reason, the offsets of a former leader can be
-//! lower than those that clients have already seen (decision 0047).
+//! lower than those that clients have already seen (`docs/decisions/replication.md`).
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionKey};
 use tokio::time::{Duration, timeout};
 
 use super::{Context, Services};
-use crate::partitions::{ListedOffsets, Partition, Readable};
+use crate::partitions::{ListedOffsets, Partition, PartitionReader};
 
 /// The maximum time to wait for a confirmation. The other partitions of the request are delayed too. A confirmation
 /// can need four round trips between nodes, because it may have to wait for the previous one.
@@ -44,7 +44,7 @@ impl Leadership {
 }
 
 /// Returns `NOT_LEADER_OR_FOLLOWER` if this broker has been fenced since a request for a replicated partition arrived.
-/// Its client may have repeated the request on another leader (decision 0066).
+/// Its client may have repeated the request on another leader (`docs/decisions/failover.md`).
 pub(super) fn check_arrival(cx: &Context<'_>, key: PartitionKey) -> Result<(), ErrorCode> {
     let image = cx.broker.controller.image();
     let is_stale = cx.origin.arrival.precedes_fencing(&image)
@@ -78,20 +78,22 @@ async fn confirm_leadership_at(broker: &Services, mark: ReadMark) -> Leadership 
     Leadership { image: is_current.then(|| broker.controller.image()), node_id: broker.settings.node_id() }
 }
 
-/// Returns a partition of a system topic as of an image that was current when the request arrived, so that its end
-/// offset is not below any that another broker has returned. Any other partition is returned unchanged. `leadership`
-/// caches one confirmation for all partitions of the request.
-pub(super) async fn confirm_system_partition(
+/// Moves a reader that may lag to an image that was current when the request arrived, so that its end offset is not
+/// below any that another broker has returned. `leadership` caches one confirmation for all partitions of the request.
+pub(super) async fn catch_up(
     cx: &Context<'_>,
-    partition: Readable,
+    reader: &mut PartitionReader<'_>,
     leadership: &mut Option<Leadership>,
-) -> Result<Readable, ErrorCode> {
-    let Readable::System(system) = &partition else { return Ok(partition) };
+) -> Result<(), ErrorCode> {
+    if !reader.may_lag() {
+        return Ok(());
+    }
     if leadership.is_none() {
         *leadership = Some(confirm_leadership_at(cx.broker, cx.origin.received).await);
     }
     let image = leadership.as_ref().and_then(|leadership| leadership.image.clone());
-    image.map(|image| Readable::System(system.at(image))).ok_or(ErrorCode::NotLeaderOrFollower)
+    reader.catch_up(image.ok_or(ErrorCode::NotLeaderOrFollower)?);
+    Ok(())
 }
 
 /// Returns a partition's offsets if no other broker had succeeded this one as its leader when the request arrived, and
@@ -104,7 +106,7 @@ pub(super) async fn confirmed_offsets(
     leadership: &mut Option<Leadership>,
 ) -> Result<ListedOffsets, ErrorCode> {
     if is_injected(Fault::LatestOffsetUnconfirmed) {
-        return Ok(ListedOffsets { is_current: true, ..partition.listed_offsets() });
+        return Ok(ListedOffsets { is_current: true, ..partition.published().listed_offsets() });
     }
     let broker = cx.broker;
     // The only replica has no successor, because a new replica joins the ISR only at this broker's request.
@@ -115,7 +117,7 @@ pub(super) async fn confirmed_offsets(
     if !is_only_replica && leadership.is_none() {
         *leadership = Some(confirm_leadership_at(broker, cx.origin.received).await);
     }
-    let mut listed = partition.listed_offsets();
+    let mut listed = partition.published().listed_offsets();
     let leads = |leadership: &Leadership| leadership.leads(partition.key, listed.offsets.leader_epoch);
     if !is_only_replica && !leadership.as_ref().is_some_and(leads) {
         return Err(ErrorCode::NotLeaderOrFollower);
@@ -127,7 +129,7 @@ pub(super) async fn confirmed_offsets(
         // This replica deleted records first, because its disk was full or it was the only one. A successor would
         // still have them.
         let offset = listed.offsets.log_start;
-        let leader_epoch = Some(listed.offsets.leader_epoch);
+        let leader_epoch = listed.offsets.leader_epoch;
         let commit =
             broker.controller.change_log_start(ChangeLogStart { topic_id, partition: index, offset, leader_epoch });
         if !matches!(timeout(CONFIRMATION_TIMEOUT, commit).await, Ok(Ok(Ok(_)))) {

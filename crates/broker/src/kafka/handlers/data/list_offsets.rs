@@ -3,12 +3,12 @@
 //! at the last stable offset.
 //!
 //! The offsets never go backward without an unclean leader election. A broker that may have an outdated offset returns
-//! a retriable error instead (KIP-207, decision 0047). The exception is a request with the debugging replica ID (-2),
-//! which describes the whole local log of a leader or follower, including records that are not committed.
+//! a retriable error instead (KIP-207, `docs/decisions/replication.md`). The exception is a request with the debugging
+//! replica ID (-2), which describes the whole local log of a leader or follower, including records that are not
+//! committed.
 
 use std::collections::HashMap;
 
-use chronik_env::task::{Pool, blocking_on};
 use chronik_metadata::Image;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::list_offsets_request::ListOffsetsPartition;
@@ -17,12 +17,12 @@ use chronik_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use chronik_protocol::types::{DEBUGGING_CONSUMER, LeaderEpoch, Offset, PartitionId};
 use chronik_storage::{ReadError, TimestampedOffset};
 
-use super::leadership::{Leadership, confirm_system_partition, confirmed_offsets};
+use super::leadership::{Leadership, catch_up, confirmed_offsets};
 use super::{Context, READ_COMMITTED};
 use crate::context::log_limit::log_limited;
 use crate::context::topics;
 use crate::kafka::handlers::prelude::*;
-use crate::partitions::{ListedOffsets, ReadFrom, Readable};
+use crate::partitions::{Isolation, ListedOffsets, PartitionReader, ReadFrom, TimestampQuery};
 
 const FIRST_WITH_LEADER_EPOCH: i16 = 4;
 const FIRST_WITH_OFFSET_NOT_AVAILABLE: i16 = 5;
@@ -36,14 +36,6 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 /// Requests the first offset that awaits upload to tiered storage (KIP-1023). The result is always -1.
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
-
-/// The offset at which the log ends for a request.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Bound {
-    LogEnd,
-    HighWatermark,
-    LastStable,
-}
 
 define_api! {
     ListOffsetsRequest => async handle;
@@ -62,10 +54,10 @@ async fn handle(cx: &Context<'_>, request: ListOffsetsRequest) -> ListOffsetsRes
             *topic_counts.entry(partition.partition_index).or_default() += 1;
         }
     }
-    let bound = match request.isolation_level {
-        _ if request.replica_id == DEBUGGING_CONSUMER => Bound::LogEnd,
-        READ_COMMITTED => Bound::LastStable,
-        _ => Bound::HighWatermark,
+    let isolation = match request.isolation_level {
+        _ if request.replica_id == DEBUGGING_CONSUMER => Isolation::LogEnd,
+        READ_COMMITTED => Isolation::LastStable,
+        _ => Isolation::HighWatermark,
     };
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut leadership = None;
@@ -77,7 +69,7 @@ async fn handle(cx: &Context<'_>, request: ListOffsetsRequest) -> ListOffsetsRes
             let response = match topic_counts.get(&index) {
                 // As in Kafka, every occurrence of a duplicated partition gets an error.
                 Some(2..) => Err(ErrorCode::InvalidRequest),
-                _ => look_up(cx, &image, &topic.name, partition, bound, &mut leadership).await,
+                _ => look_up(cx, &image, &topic.name, partition, isolation, &mut leadership).await,
             };
             let response =
                 if cx.version() == 0 { response.map(|found| to_version_0(&found, partition)) } else { response };
@@ -102,32 +94,28 @@ async fn look_up(
     image: &Image,
     topic: &str,
     request: &ListOffsetsPartition,
-    bound: Bound,
+    isolation: Isolation,
     leadership: &mut Option<Leadership>,
 ) -> Result<ListOffsetsPartitionResponse, ErrorCode> {
     let found = topics::find_by_name(image, topic)?;
-    let is_debug = bound == Bound::LogEnd;
+    let is_debug = isolation == Isolation::LogEnd;
     let from = if is_debug { ReadFrom::AnyReplica } else { ReadFrom::Leader };
-    let partition = cx
-        .broker
-        .partitions
-        .readable(image, &found, PartitionId(request.partition_index), from, LeaderEpoch(request.current_leader_epoch))
-        .await
-        .map_err(|e| topics::deleted_topic_error(e, false))?;
-    partition.check_epoch(LeaderEpoch(request.current_leader_epoch))?;
-    let partition = if is_debug { partition } else { confirm_system_partition(cx, partition, leadership).await? };
-    let ListedOffsets { offsets, is_current } = match &partition {
-        Readable::Data(partition) if is_debug => ListedOffsets { offsets: partition.offsets(), is_current: true },
-        Readable::Data(partition) => confirmed_offsets(cx, partition, leadership).await?,
-        // Every node serves its own copy of the metadata log, which must stay readable without a controller.
-        Readable::Meta(meta) => ListedOffsets { offsets: meta.offsets, is_current: true },
-        Readable::System(_) => ListedOffsets { offsets: partition.offsets(), is_current: true },
+    let index = PartitionId(request.partition_index);
+    let client_epoch = LeaderEpoch(request.current_leader_epoch);
+    let mut reader = PartitionReader::open(&cx.broker.partitions, image, &found, index, from, client_epoch).await?;
+    reader.check_epoch(client_epoch)?;
+    if !is_debug {
+        catch_up(cx, &mut reader, leadership).await?;
+    }
+    let ListedOffsets { offsets, is_current } = match reader.replica() {
+        Some(leader) if !is_debug => confirmed_offsets(cx, leader, leadership).await?,
+        _ => ListedOffsets { offsets: reader.offsets(), is_current: true },
     };
     // The last stable offset follows from the log and the high watermark, so it is current if the high watermark is.
-    let (end, is_current) = match bound {
-        Bound::LogEnd => (offsets.log_end, is_current),
-        Bound::HighWatermark => (offsets.high_watermark, is_current),
-        Bound::LastStable => (offsets.last_stable.max(offsets.log_start), is_current && offsets.last_stable >= 0),
+    let (end, is_current) = match isolation {
+        Isolation::LogEnd => (offsets.log_end, is_current),
+        Isolation::HighWatermark => (offsets.high_watermark, is_current),
+        Isolation::LastStable => (offsets.last_stable.max(offsets.log_start), is_current && offsets.last_stable >= 0),
     };
     let not_available = match cx.version() >= FIRST_WITH_OFFSET_NOT_AVAILABLE {
         true => ErrorCode::OffsetNotAvailable,
@@ -158,39 +146,16 @@ async fn look_up(
         special if cx.version() < first_version_of(special) => Err(ErrorCode::UnsupportedVersion),
         LATEST | MAX_TIMESTAMP if !is_current => Err(not_available),
         LATEST => Ok(at(end, offsets.leader_epoch)),
-        EARLIEST | EARLIEST_LOCAL => {
-            if let Some(reader) = partition.reader() {
-                cx.broker.partitions.prefetch(reader, offsets.log_start, 1).await;
-            }
-            Ok(at(offsets.log_start, partition.epoch_of(offsets.log_start)))
-        }
+        EARLIEST | EARLIEST_LOCAL => Ok(at(offsets.log_start, reader.epoch_of(offsets.log_start).await)),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(at(Offset::UNKNOWN, LeaderEpoch::UNKNOWN)),
         MAX_TIMESTAMP | 0.. if end == 0 => timed(Ok(None)),
         time @ (MAX_TIMESTAMP | 0..) => {
-            // A search by timestamp can load the indexes of many segments and decompress batches.
-            let permit = cx.broker.timestamp_searches.clone().acquire_owned().await;
-            let search = move || {
-                let _permit = permit;
-                search_by_timestamp(&partition, time, end)
-            };
-            timed(blocking_on(&*cx.broker.env.tasks, Pool::LogIo, search).await.ok_or(ErrorCode::KafkaStorageError)?)
+            let query = if time == MAX_TIMESTAMP { TimestampQuery::Max } else { TimestampQuery::AtLeast(time) };
+            let found = reader.search(query, end, cx.broker.timestamp_searches.clone()).await;
+            timed(found.ok_or(ErrorCode::KafkaStorageError)?)
         }
         _ => Err(ErrorCode::UnsupportedVersion),
     }
-}
-
-/// Returns the first record below `end` whose timestamp is at least `time`, or the highest for [`MAX_TIMESTAMP`].
-fn search_by_timestamp(partition: &Readable, time: i64, end: Offset) -> Result<Option<TimestampedOffset>, ReadError> {
-    let reader = match partition {
-        Readable::Data(partition) => partition.reader(),
-        Readable::Meta(meta) => &meta.reader,
-        Readable::System(system) => {
-            let found = if time == MAX_TIMESTAMP { system.max_timestamp() } else { system.offset_for_timestamp(time) };
-            let leader_epoch = partition.offsets().leader_epoch;
-            return Ok(found.map(|(offset, timestamp)| TimestampedOffset { offset, timestamp, leader_epoch }));
-        }
-    };
-    if time == MAX_TIMESTAMP { reader.max_timestamp(end) } else { reader.offset_for_timestamp(time, end) }
 }
 
 /// Returns the first ListOffsets version that supports a special timestamp value.

@@ -24,7 +24,7 @@ use crate::cluster::reconciler::Reconciler;
 use crate::context::settings::LiveSettings;
 use crate::limits::backpressure::ResponseMemory;
 use crate::metrics::Metrics;
-use crate::partitions::{Partitions, ReplicationThrottle};
+use crate::partitions::{MarkerWriter, Partitions, ProducerBudget, ReplicationThrottle};
 
 /// The isolation level of Fetch and ListOffsets that ends at the last stable offset.
 const READ_COMMITTED: i8 = 1;
@@ -39,6 +39,8 @@ pub(crate) struct Services {
     pub(crate) advertised: Arc<AdvertisedEndpoints>,
     pub(crate) reconciler: Arc<Reconciler>,
     pub(crate) partitions: Arc<Partitions>,
+    pub(crate) markers: Arc<MarkerWriter>,
+    pub(crate) producer_budget: Arc<ProducerBudget>,
     pub(crate) fetch_sessions: Arc<FetchSessions>,
     /// The leader-side replication throttle, which limits the bytes sent to followers.
     pub(crate) throttle: ReplicationThrottle,

@@ -9,10 +9,10 @@ use chronik_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpo
 use chronik_protocol::types::{LeaderEpoch, PartitionId};
 
 use super::Context;
-use super::leadership::{Leadership, confirm_system_partition};
+use super::leadership::{Leadership, catch_up};
 use crate::context::topics;
 use crate::kafka::handlers::prelude::*;
-use crate::partitions::ReadFrom;
+use crate::partitions::{PartitionReader, ReadFrom};
 
 define_api! {
     OffsetForLeaderEpochRequest => async handle;
@@ -46,21 +46,13 @@ async fn look_up(
     leadership: &mut Option<Leadership>,
 ) -> Result<EpochEndOffset, ErrorCode> {
     let found = topics::find_by_name(image, topic)?;
-    let partition = cx
-        .broker
-        .partitions
-        .readable(
-            image,
-            &found,
-            PartitionId(requested.partition),
-            ReadFrom::Leader,
-            LeaderEpoch(requested.current_leader_epoch),
-        )
-        .await
-        .map_err(|e| topics::deleted_topic_error(e, false))?;
-    partition.check_epoch(LeaderEpoch(requested.current_leader_epoch))?;
-    let partition = confirm_system_partition(cx, partition, leadership).await?;
-    let (epoch, end_offset) = partition.end_offset_for_epoch(LeaderEpoch(requested.leader_epoch));
+    let index = PartitionId(requested.partition);
+    let client_epoch = LeaderEpoch(requested.current_leader_epoch);
+    let mut reader =
+        PartitionReader::open(&cx.broker.partitions, image, &found, index, ReadFrom::Leader, client_epoch).await?;
+    reader.check_epoch(client_epoch)?;
+    catch_up(cx, &mut reader, leadership).await?;
+    let (epoch, end_offset) = reader.unlocked().await.end_offset_for_epoch(LeaderEpoch(requested.leader_epoch));
     Ok(EpochEndOffset::default().with_leader_epoch(epoch.0).with_end_offset(end_offset.0))
 }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
+use chronik_config::WriteState;
 use chronik_metadata::Image;
 use chronik_metadata::controller::AUDIT_TOPIC_ID;
 use chronik_protocol::Uuid;
@@ -301,6 +302,11 @@ async fn append_partition(
         .await
         .map_err(|e| reject(topics::deleted_topic_error(e, cx.version() >= FIRST_WITH_TOPIC_IDS), None))?;
     let remember = |rejection: &ProduceRejection| remember_rejection(cx, &partition, records, rejection.error);
+    let mut config = cx.in_order(partition.unlocked()).await.config();
+    if config.write_state != WriteState::Writable && restored.is_empty() {
+        cx.in_order(Box::pin(restore::confirm_write_state(cx, params.deadline))).await.inspect_err(remember)?;
+        config = cx.in_order(partition.unlocked()).await.config();
+    }
     check_arrival(cx, partition.key).map_err(|error| reject(error, None)).inspect_err(remember)?;
     if !restored.is_empty() {
         if !records.is_empty() {
@@ -311,7 +317,6 @@ async fn append_partition(
             .await;
     }
     let now_ms = cx.broker.env.clock.latest_wall_ms();
-    let config = partition.config();
     let mut rules = produce_rules(&cx.broker.settings.config(), &config, cx.version());
     rules.max_decompressed_bytes = rules.max_decompressed_bytes.min(max_decompressed_bytes);
     rules.timestamp_before_max_ms = rules.timestamp_before_max_ms.saturating_add(cx.broker.env.clock.uncertainty_ms());
@@ -324,7 +329,7 @@ async fn append_partition(
     let count = batch.header.records_count;
     let is_replicated = topic.partition(index).is_some_and(|state| state.replicas().len() > 1);
     let epoch = partition.offsets().leader_epoch;
-    let admit = || cx.broker.partitions.admit_producer(&cx.owner(), topic.name());
+    let admit = || cx.broker.producer_budget.admit(&cx.owner(), topic.name());
     let transaction = params.transaction.as_ref().map(|prepared| &prepared.transaction);
     let checks = ProducerChecks { admit: &admit, transaction, earliest_ms: cx.broker.env.clock.wall_ms() };
     let appended = cx
@@ -365,7 +370,8 @@ fn remember_rejection(cx: &Context<'_>, partition: &Partition, records: &[u8], e
     if let Some(header) = BatchHeader::parse(records).filter(BatchHeader::has_producer_id)
         && (header.is_transactional() || RETRIABLE_ERRORS.contains(&error))
     {
-        partition.record_rejection(&header, cx.broker.env.clock.wall_ms());
+        let now_ms = cx.broker.env.clock.wall_ms();
+        partition.with_log(|log| log.record_rejection(&header, now_ms));
     }
 }
 

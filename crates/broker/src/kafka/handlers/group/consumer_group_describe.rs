@@ -5,17 +5,15 @@ use std::collections::HashSet;
 
 use chronik_coordinator::{Assignment, ConsumerMemberSummary, ConsumerSummary};
 use chronik_metadata::Image;
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::consumer_group_describe_response::{
     Assignment as WireAssignment, DescribedGroup, Member, TopicPartitions,
 };
 use chronik_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, GroupId};
 
-use super::Context;
-use super::has_consumer_protocol;
+use super::{Context, has_consumer_protocol};
 use crate::groups::DescribeGroupError;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::{operations, text, wire_name};
+use crate::kafka::handlers::{operations, wire_name};
 
 /// The first version that reports which rebalance protocol each member uses (KIP-1099).
 const FIRST_WITH_MEMBER_TYPE: i16 = 1;
@@ -32,47 +30,34 @@ define_api! {
 
 fn handle(cx: &Context<'_>, request: ConsumerGroupDescribeRequest) -> ConsumerGroupDescribeResponse {
     if !has_consumer_protocol(cx) {
-        let unsupported = |group_id| {
-            DescribedGroup::default().with_group_id(group_id).with_error_code(ErrorCode::UnsupportedVersion.code())
-        };
+        let unsupported = |group_id| consumer_group_error(group_id, ErrorCode::UnsupportedVersion.code());
         let groups = request.group_ids.into_iter().map(unsupported).collect();
         return ConsumerGroupDescribeResponse::default().with_groups(groups);
     }
     let image = cx.broker.controller.image();
-    let operations = operations::on_group(request.include_authorized_operations);
+    let operations = operations::on(ResourceType::Group, request.include_authorized_operations);
     let mut seen = HashSet::new();
     // Duplicate group IDs are described only once, so that a small request cannot produce a huge response.
     let distinct_ids = request.group_ids.into_iter().filter(|group_id| seen.insert(group_id.clone()));
     let groups = distinct_ids.map(|group_id| {
-        let group = match cx.broker.groups.describe_consumer(&group_id) {
-            _ if group_id.is_empty() => {
-                error_group(group_id, ErrorCode::InvalidGroupId, "the group ID must not be empty".to_owned())
-            }
-            Ok(summary) => described(&image, cx.version(), group_id, summary),
+        let (error, message) = match cx.broker.groups.describe_consumer(&group_id) {
+            _ if group_id.is_empty() => (ErrorCode::InvalidGroupId, "the group ID must not be empty".to_owned()),
+            Ok(summary) => return described(&image, cx.version(), group_id, summary),
             // These messages match Apache Kafka's, because its tools display them.
             Err(DescribeGroupError::NotFound) => {
-                let message = format!("Group {} not found.", group_id.0);
-                error_group(group_id, ErrorCode::GroupIdNotFound, message)
+                (ErrorCode::GroupIdNotFound, format!("Group {} not found.", group_id.0))
             }
             Err(DescribeGroupError::WrongGroupType) => {
-                let message = format!("Group {} is not a consumer group.", group_id.0);
-                error_group(group_id, ErrorCode::GroupIdNotFound, message)
+                (ErrorCode::GroupIdNotFound, format!("Group {} is not a consumer group.", group_id.0))
             }
             Err(DescribeGroupError::NotCoordinator) => {
-                let message = "this broker is not the coordinator for the group".to_owned();
-                error_group(group_id, ErrorCode::NotCoordinator, message)
+                (ErrorCode::NotCoordinator, "this broker is not the coordinator for the group".to_owned())
             }
         };
-        group.with_authorized_operations(operations)
+        consumer_group_error(group_id, error.code()).with_error_message(Some(text(message)))
     });
+    let groups = groups.map(|group| group.with_authorized_operations(operations));
     ConsumerGroupDescribeResponse::default().with_groups(groups.collect())
-}
-
-fn error_group(group_id: GroupId, error: ErrorCode, message: String) -> DescribedGroup {
-    DescribedGroup::default()
-        .with_group_id(group_id)
-        .with_error_code(error.code())
-        .with_error_message(Some(text(message)))
 }
 
 fn described(image: &Image, version: i16, group_id: GroupId, summary: ConsumerSummary) -> DescribedGroup {
@@ -86,8 +71,9 @@ fn described(image: &Image, version: i16, group_id: GroupId, summary: ConsumerSu
         .with_members(members.collect())
 }
 
-fn described_member(image: &Image, version: i16, member: ConsumerMemberSummary) -> Member {
-    let member_type = if member.is_classic { CLASSIC_MEMBER } else { CONSUMER_MEMBER };
+fn described_member(image: &Image, version: i16, summary: ConsumerMemberSummary) -> Member {
+    let member = summary.record;
+    let member_type = if member.classic.is_some() { CLASSIC_MEMBER } else { CONSUMER_MEMBER };
     let described = Member::default()
         .with_member_id(text(member.member_id))
         .with_instance_id(member.instance_id.map(text))
@@ -98,8 +84,8 @@ fn described_member(image: &Image, version: i16, member: ConsumerMemberSummary) 
         .with_subscribed_topic_names(member.subscribed_names.iter().map(|name| wire_name(name)).collect())
         // As in Kafka, a missing regex is reported as an empty string.
         .with_subscribed_topic_regex(Some(text(member.subscribed_regex.unwrap_or_default())))
-        .with_assignment(assignment(image, member.assignment))
-        .with_target_assignment(assignment(image, member.target));
+        .with_assignment(assignment(image, summary.assignment))
+        .with_target_assignment(assignment(image, summary.target));
     if version < FIRST_WITH_MEMBER_TYPE { described } else { described.with_member_type(member_type) }
 }
 

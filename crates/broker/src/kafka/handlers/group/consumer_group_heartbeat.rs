@@ -1,16 +1,13 @@
 //! Handler for ConsumerGroupHeartbeat (68, KIP-848), which members use to join a consumer group, keep their session
 //! alive, receive assignments and leave.
 
-use chronik_coordinator::{Assignment, ConsumerGroupError, Heartbeat, HeartbeatResult};
-use chronik_protocol::error::ErrorCode;
+use chronik_coordinator::{Assignment, Heartbeat};
 use chronik_protocol::messages::consumer_group_heartbeat_response::{Assignment as WireAssignment, TopicPartitions};
 use chronik_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use chronik_protocol::types::PartitionId;
 
-use super::Context;
-use super::{has_consumer_protocol, owned};
+use super::{Context, has_consumer_protocol, owned};
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::text;
 
 /// The first version in which the client generates its member ID (KIP-1082).
 const FIRST_WITH_MEMBER_ID: i16 = 1;
@@ -55,22 +52,8 @@ async fn handle(cx: &Context<'_>, request: ConsumerGroupHeartbeatRequest) -> Con
     let may_describe = Box::new(move |name: &str| access.as_ref().is_none_or(|access| access.can_describe_topic(name)));
     let groups = &cx.broker.groups;
     let owner = cx.owner();
-    to_response(
-        groups
-            .consumer_heartbeat(
-                &request.group_id,
-                cx.origin.arrival.offset,
-                &owner,
-                heartbeat,
-                needs_member_id,
-                may_describe,
-            )
-            .await,
-    )
-}
-
-fn to_response(result: Result<HeartbeatResult, ConsumerGroupError>) -> ConsumerGroupHeartbeatResponse {
-    match result {
+    let since = cx.origin.arrival.offset;
+    match groups.consumer_heartbeat(&request.group_id, since, &owner, heartbeat, needs_member_id, may_describe).await {
         Err(rejection) => ConsumerGroupHeartbeatResponse::default()
             .with_error_code(rejection.error.code())
             .with_error_message(Some(text(rejection.message))),

@@ -3,8 +3,7 @@
 use chronik_protocol::messages::delete_groups_response::DeletableGroupResult;
 use chronik_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 
-use super::Context;
-use super::code;
+use super::{Context, code};
 use crate::kafka::handlers::prelude::*;
 
 /// Number of groups that are deleted concurrently. Concurrent deletions share fsyncs, but an unlimited number could

@@ -2,14 +2,13 @@
 
 use std::collections::HashSet;
 
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use chronik_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
 
 use super::Context;
 use crate::groups::{DescribeGroupError, GroupDescription};
+use crate::kafka::handlers::operations;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::{operations, text};
 
 /// The first version that returns `GROUP_ID_NOT_FOUND` for a missing group (KIP-1043). Earlier versions report the
 /// group as `Dead`.
@@ -23,7 +22,7 @@ define_api! {
 }
 
 fn handle(cx: &Context<'_>, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
-    let operations = operations::on_group(request.include_authorized_operations);
+    let operations = operations::on(ResourceType::Group, request.include_authorized_operations);
     let mut seen = HashSet::new();
     // Duplicate group IDs are described only once, so that a small request cannot produce a huge response.
     let distinct_ids = request.groups.into_iter().filter(|group_id| seen.insert(group_id.clone()));

@@ -1,10 +1,8 @@
 //! Handler for Heartbeat (12), which keeps the session of a classic protocol member alive.
 
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
-use super::Context;
-use super::code;
+use super::{Context, code};
 use crate::kafka::handlers::prelude::*;
 
 define_api! {

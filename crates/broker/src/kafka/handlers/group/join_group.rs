@@ -1,16 +1,14 @@
 //! Handler for JoinGroup (11), the first phase of a classic rebalance.
 
 use bytes::Bytes;
-use chronik_coordinator::{JoinRequest, JoinResponse, JoinedMember, Protocol};
-use chronik_protocol::error::ErrorCode;
+use chronik_coordinator::{JoinRequest, JoinResponse, Protocol};
+use chronik_metadata::record::GroupMember;
 use chronik_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use chronik_protocol::messages::join_group_response::JoinGroupResponseMember;
 use chronik_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 
-use super::Context;
-use super::owned;
+use super::{Context, owned};
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::text;
 
 /// The first version with a rebalance timeout. Earlier versions use the session timeout instead.
 const FIRST_WITH_REBALANCE_TIMEOUT: i16 = 1;
@@ -69,7 +67,7 @@ fn copy_protocols(protocols: Vec<JoinGroupRequestProtocol>) -> Vec<Protocol> {
 }
 
 fn to_response(joined: JoinResponse, version: i16) -> JoinGroupResponse {
-    let member = |member: JoinedMember| {
+    let member = |member: GroupMember| {
         JoinGroupResponseMember::default()
             .with_member_id(text(member.member_id))
             .with_group_instance_id(member.instance_id.map(text))

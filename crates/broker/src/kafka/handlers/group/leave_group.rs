@@ -1,14 +1,11 @@
 //! Handler for LeaveGroup (13), which removes one member or, from v3, several members.
 
 use chronik_coordinator::LeavingMember;
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::leave_group_response::MemberResponse;
 use chronik_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
-use super::Context;
-use super::{code, owned};
+use super::{Context, code, owned};
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::text;
 
 /// The first version that lists multiple members (KIP-345).
 const FIRST_BATCHED: i16 = 3;
@@ -26,14 +23,8 @@ async fn handle(cx: &Context<'_>, request: LeaveGroupRequest) -> LeaveGroupRespo
     }
     if cx.version() < FIRST_BATCHED {
         let member = LeavingMember { member_id: request.member_id.to_string(), ..LeavingMember::default() };
-        let result = cx
-            .broker
-            .groups
-            .leave(&request.group_id, cx.origin.arrival.offset, &[member])
-            .await
-            .pop()
-            .unwrap_or(Ok(()));
-        return LeaveGroupResponse::default().with_error_code(code(result));
+        let mut results = cx.broker.groups.leave(&request.group_id, cx.origin.arrival.offset, &[member]).await;
+        return LeaveGroupResponse::default().with_error_code(results.pop().map_or(0, code));
     }
     let leaving: Vec<LeavingMember> = request
         .members

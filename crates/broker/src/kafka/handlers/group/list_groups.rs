@@ -8,7 +8,6 @@ use chronik_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse}
 
 use super::Context;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::text;
 
 define_api! {
     ListGroupsRequest => handle;

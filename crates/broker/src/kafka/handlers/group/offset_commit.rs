@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, HashMap};
 
 use chronik_metadata::request::{CommitOffsets, NewOffset};
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use chronik_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use chronik_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::offset_delete_request::OffsetDeleteRequestTopic;
 use chronik_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use chronik_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};

@@ -2,14 +2,14 @@
 //! partition without a committed offset is reported as -1. If the request requires stable offsets, a partition with
 //! an offset in an open transaction gets `UNSTABLE_OFFSET_COMMIT` (KIP-447).
 //!
-//! The response includes every offset that any coordinator stored before the request arrived (decision 0047).
+//! The response includes every offset that any coordinator stored before the request arrived
+//! (`docs/decisions/replication.md`).
 
 use std::collections::{HashMap, HashSet};
 
 use chronik_metadata::Image;
 use chronik_metadata::image::CommittedOffset;
 use chronik_protocol::StrBytes;
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
@@ -23,7 +23,7 @@ use chronik_protocol::types::{PartitionId, PartitionKey, TopicId};
 
 use super::Context;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::{text, wire_name};
+use crate::kafka::handlers::wire_name;
 
 /// The first version with a top-level error code.
 const FIRST_WITH_ERROR: i16 = 2;
@@ -92,17 +92,21 @@ fn error_response(request: OffsetFetchRequest, version: i16, error: ErrorCode) -
     if version >= FIRST_WITH_ERROR {
         return OffsetFetchResponse::default().with_error_code(error.code());
     }
+    OffsetFetchResponse::default().with_topics(error_topics(request.topics.unwrap_or_default(), error))
+}
+
+fn error_topics(topics: Vec<OffsetFetchRequestTopic>, error: ErrorCode) -> Vec<OffsetFetchResponseTopic> {
     let partition = |index| {
         OffsetFetchResponsePartition::default()
             .with_partition_index(index)
             .with_committed_offset(-1)
             .with_error_code(error.code())
     };
-    let topics = request.topics.into_iter().flatten().map(|topic| {
+    let topics = topics.into_iter().map(|topic| {
         let partitions = topic.partition_indexes.into_iter().map(partition).collect();
         OffsetFetchResponseTopic::default().with_name(topic.name).with_partitions(partitions)
     });
-    OffsetFetchResponse::default().with_topics(topics.collect())
+    topics.collect()
 }
 
 fn fetch_group(
@@ -168,22 +172,15 @@ fn find<'a>(
                 (topic, offsets)
             })
             .collect(),
-        None => group
-            .into_iter()
-            .flat_map(|group| group.offsets().iter())
-            .collect::<Vec<_>>()
-            .chunk_by(|a, b| a.topic_id == b.topic_id)
-            .filter_map(|topic_offsets| {
-                let topic = image.consumable_by_id(topic_offsets[0].topic_id)?;
-                Some((
-                    (wire_name(topic.name), topic.id),
-                    topic_offsets
-                        .iter()
-                        .map(|committed| fetched(topic.id, committed.partition, Some(*committed)))
-                        .collect(),
-                ))
-            })
-            .collect(),
+        None => {
+            let all: Vec<_> = group.into_iter().flat_map(|group| group.offsets().iter()).collect();
+            let topics = all.chunk_by(|a, b| a.topic_id == b.topic_id).filter_map(|offsets| {
+                let topic = image.consumable_by_id(offsets[0].topic_id)?;
+                let offsets = offsets.iter().map(|committed| fetched(topic.id, committed.partition, Some(*committed)));
+                Some(((wire_name(topic.name), topic.id), offsets.collect()))
+            });
+            topics.collect()
+        }
     }
 }
 
@@ -197,23 +194,14 @@ fn guard(mut request: OffsetFetchRequest, access: &Arc<Access>) -> Guarded<Offse
     if access.version >= FIRST_BATCHED {
         return Ok(guard_groups(request, access));
     }
-    let named = |topics: Vec<chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic>| {
-        topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect::<Vec<_>>()
-    };
     if !access.authorize_group(Operation::Describe, &request.group_id) {
-        let response = OffsetFetchResponse::default();
-        return Err(match access.version >= FIRST_WITH_ERROR {
-            true => response.with_error_code(GROUP_DENIED),
-            false => {
-                response.with_topics(offset_error_responses(named(request.topics.unwrap_or_default()), GROUP_DENIED))
-            }
-        });
+        return Err(error_response(request, access.version, ErrorCode::GroupAuthorizationFailed));
     }
     let may_describe = |name: &str| access.authorize_topic(Operation::Describe, name);
-    let denied = request.topics.as_mut().map(|topics| named(take_denied(topics, |topic| may_describe(&topic.name))));
+    let denied = request.topics.as_mut().map(|topics| take_denied(topics, |topic| may_describe(&topic.name)));
     let access = access.clone();
     Ok(Allowed::with(request, move |response| match denied {
-        Some(denied) => response.topics.extend(offset_error_responses(denied, TOPIC_DENIED)),
+        Some(denied) => response.topics.extend(error_topics(denied, ErrorCode::TopicAuthorizationFailed)),
         None => response.topics.retain(|topic| access.can_describe_topic(&topic.name)),
     }))
 }
@@ -256,23 +244,6 @@ fn guard_groups(mut request: OffsetFetchRequest, access: &Arc<Access>) -> Allowe
             }),
         );
     })
-}
-
-fn offset_error_responses(
-    topics: Vec<(chronik_protocol::messages::TopicName, Vec<i32>)>,
-    error: i16,
-) -> Vec<OffsetFetchResponseTopic> {
-    let partition = |index| {
-        OffsetFetchResponsePartition::default()
-            .with_partition_index(index)
-            .with_committed_offset(-1)
-            .with_error_code(error)
-    };
-    let topic = |(name, indexes): (_, Vec<i32>)| {
-        let partitions = indexes.into_iter().map(partition).collect();
-        OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions)
-    };
-    topics.into_iter().map(topic).collect()
 }
 
 /// Counts the offsets of the groups for which the request asks for all topics.

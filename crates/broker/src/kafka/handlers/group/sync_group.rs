@@ -4,14 +4,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use chronik_coordinator::{SyncRequest, SyncResponse};
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use chronik_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
-use super::Context;
-use super::owned;
+use super::{Context, owned};
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::text;
 
 /// The first version in which a member sends the protocol type and name that it joined with (KIP-559).
 const FIRST_WITH_PROTOCOL: i16 = 5;

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use chronik_metadata::Image;
 use chronik_metadata::image::Producer;
 use chronik_metadata::request::{CommitOffsets, NewOffset, TransactionVersion};
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
@@ -59,9 +58,7 @@ async fn stage(cx: &Context<'_>, request: &TxnOffsetCommitRequest, commit: Commi
         return Err(ErrorCode::InvalidGroupId);
     }
     // The wait comes first, because the group may rebalance between a check of the member and a later write.
-    if !controller.image().supports_transactions()
-        || !wait_for_markers(controller, &request.transactional_id, |id| id.open().is_some() || id.can_begin()).await
-    {
+    if !wait_for_markers(controller, &request.transactional_id, |id| id.open().is_some() || id.can_begin()).await {
         return Err(ErrorCode::CoordinatorNotAvailable);
     }
     let committer = Committer {

@@ -2,7 +2,6 @@
 
 use chronik_metadata::image::Producer;
 use chronik_metadata::request::TransactionOperation;
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
 use super::{Context, FIRST_WITH_PRODUCER_FENCED, submit};

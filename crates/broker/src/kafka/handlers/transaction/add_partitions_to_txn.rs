@@ -7,7 +7,6 @@ use chronik_metadata::Image;
 use chronik_metadata::error::TransactionError;
 use chronik_metadata::image::Producer;
 use chronik_metadata::request::TransactionOperation;
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
@@ -42,7 +41,7 @@ async fn handle(cx: &Context<'_>, request: AddPartitionsToTxnRequest) -> AddPart
         return response.with_results_by_topic_v3_and_below(add(cx, &transaction, false).await);
     }
     // A current image answers verifications, and spares the controller the transactions that need no change.
-    if cx.broker.controller.catch_up().await.is_err() || !cx.broker.controller.image().supports_transactions() {
+    if cx.broker.controller.catch_up().await.is_err() {
         return response.with_error_code(ErrorCode::CoordinatorNotAvailable.code());
     }
     let mut results = Vec::with_capacity(request.transactions.len());

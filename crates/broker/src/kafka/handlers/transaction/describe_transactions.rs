@@ -4,13 +4,12 @@ use std::collections::HashSet;
 
 use chronik_metadata::Image;
 use chronik_metadata::image::{PartitionSet, TransactionalId};
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_transactions_response::{TopicData, TransactionState};
 use chronik_protocol::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse};
 
 use super::Context;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::{text, wire_name};
+use crate::kafka::handlers::wire_name;
 
 define_api! {
     DescribeTransactionsRequest => handle;

@@ -6,13 +6,11 @@ use std::collections::BTreeSet;
 use chronik_coordinator::{Matcher, Pattern};
 use chronik_metadata::Image;
 use chronik_protocol::StrBytes;
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::list_transactions_response::TransactionState;
 use chronik_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 
 use super::Context;
 use crate::kafka::handlers::prelude::*;
-use crate::kafka::handlers::text;
 
 /// The transaction state names that Kafka accepts as filters.
 const STATES: [&str; 8] = [

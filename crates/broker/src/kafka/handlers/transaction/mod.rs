@@ -1,8 +1,8 @@
-//! Handlers for the APIs of the transaction coordinator (KIP-98, KIP-664, KIP-890, decision 0052).
+//! Handlers for the APIs of the transaction coordinator (KIP-98, KIP-664, KIP-890, `docs/decisions/transactions.md`).
 //!
 //! The rules run on the active controller, which accepts a request only from the broker that has coordinated its
-//! transactional ID ever since it arrived (decision 0066). A broker responds only after its own metadata image has the
-//! change. These handlers share the services of the data path.
+//! transactional ID ever since it arrived (`docs/decisions/failover.md`). A broker responds only after its own metadata
+//! image has the change. These handlers share the services of the data path.
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
@@ -13,7 +13,6 @@ mod write_txn_markers;
 
 use std::time::Duration;
 
-use chronik_metadata::error::TransactionError;
 use chronik_metadata::image::{Producer, TransactionalId};
 use chronik_metadata::request::{Receipt, TransactionOperation};
 use chronik_metadata_log::ControllerHandle;
@@ -31,8 +30,8 @@ const MARKER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 ///
-/// Returns the coordinator's error. If the controller is unavailable or the feature level is too low, returns
-/// `COORDINATOR_NOT_AVAILABLE` or `COORDINATOR_LOAD_IN_PROGRESS`, which clients retry for every transaction API.
+/// Returns the coordinator's error. If the controller is unavailable, returns `COORDINATOR_NOT_AVAILABLE` or
+/// `COORDINATOR_LOAD_IN_PROGRESS`, which clients retry for every transaction API.
 pub(super) async fn submit(
     cx: &Context<'_>,
     operation: TransactionOperation,
@@ -43,16 +42,12 @@ pub(super) async fn submit(
     let receipt =
         is_for_coordinator.then_some(Receipt { arrival: cx.origin.arrival, sent_after: *cx.origin.sent_after.lock() });
     let epoch = cx.broker.controller.epoch();
-    let result = if cx.broker.controller.image().supports_transactions() {
-        cx.broker.partitions.transactions.submit(operation, receipt).await.map_err(|error| {
-            match cx.broker.controller.is_transient(&error, epoch) {
-                true => ErrorCode::CoordinatorLoadInProgress,
-                false => ErrorCode::CoordinatorNotAvailable,
-            }
-        })?
-    } else {
-        Err(TransactionError::Unsupported)
-    };
+    let result = cx.broker.partitions.transactions.submit(operation, receipt).await.map_err(|error| {
+        match cx.broker.controller.is_transient(&error, epoch) {
+            true => ErrorCode::CoordinatorLoadInProgress,
+            false => ErrorCode::CoordinatorNotAvailable,
+        }
+    })?;
     *cx.origin.sent_after.lock() = cx.broker.controller.image().offset();
     result.map_err(|error| {
         let code = error.code_for(has_producer_fenced, false);

@@ -7,7 +7,6 @@ use std::collections::HashMap;
 
 use chronik_metadata::image::Producer;
 use chronik_metadata::request::TransactionOperation;
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
@@ -94,7 +93,7 @@ async fn abort(cx: &Context<'_>, producer: Producer, name: &str, index: Partitio
         // The outcome is decided, and the leader writes the marker by itself.
         Some(true) => Err(ErrorCode::InvalidTxnState),
         Some(false) => Ok(()),
-        None => cx.broker.partitions.abort_hanging_transaction(topic, index, producer.id, producer.epoch).await,
+        None => cx.broker.markers.abort_hanging_transaction(topic, index, producer.id, producer.epoch).await,
     }
 }
 

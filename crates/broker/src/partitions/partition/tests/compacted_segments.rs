@@ -15,7 +15,10 @@ fn append_key(fixture: &Fixture, key: u8) {
     assert_eq!(bytes.len(), BATCH_BYTES);
     let header = BatchHeader::parse(&bytes).expect("the batch header parses");
     let batch = ValidatedBatch { header, body: bytes.slice(HEADER_LEN..), log_append_time_ms: -1 };
-    fixture.partition.append(batch, Acks::All, 0, ProducerChecks::default()).expect("the append succeeds");
+    fixture
+        .partition
+        .append(AppendOrigin::Client(&batch, ProducerChecks::default()), Acks::All, 0)
+        .expect("the append succeeds");
 }
 
 /// Returns a flushed log with segments at the offsets 0, 3 and 6. Compaction removes only offset 0 from it.
@@ -78,13 +81,13 @@ fn truncated_segment_is_noticed_if_an_fsync_was_queued_before_compaction() {
 #[test]
 fn truncated_segment_is_noticed_if_compaction_ended_early() {
     let fixture = dirty_log();
-    let size_before = fixture.partition.size_bytes();
+    let size_before = fixture.partition.with_log(|log| log.size_bytes());
     assert_eq!(
-        ranges_after_compaction(&fixture, &|| fixture.partition.size_bytes() == size_before),
+        ranges_after_compaction(&fixture, &|| fixture.partition.with_log(|log| log.size_bytes()) == size_before),
         [(Offset(2), Offset(3))]
     );
     assert_eq!(
-        fixture.partition.checkpoints.first_dirty_offset("t", PartitionId(0)),
+        fixture.partition.log_dir.checkpoints().first_dirty_offset("t", PartitionId(0)),
         0,
         "the compaction should not complete"
     );

@@ -73,8 +73,7 @@ impl Scenario {
         self.apply(Record::PartitionChange(change));
     }
 
-    /// Appends one transactional record, and returns its offset.
-    fn produce(&self, epoch: i16, sequence: i32) -> Result<i64, ProduceError> {
+    fn request(&self, epoch: i16, sequence: i32) -> (ValidatedBatch, Transaction) {
         let mut builder = BatchBuilder::new().producer(PRODUCER_ID, epoch, sequence).transactional();
         builder.push(0, None, Some(b"v"), &[]);
         let bytes = builder.build().expect("the batch builds");
@@ -86,8 +85,17 @@ impl Scenario {
             is_version_2: self.is_version_2,
             latest_image: Arc::new(move || image.lock().clone()),
         };
+        (batch, transaction)
+    }
+
+    /// Appends one transactional record, and returns its offset.
+    fn produce(&self, epoch: i16, sequence: i32) -> Result<i64, ProduceError> {
+        let (batch, transaction) = self.request(epoch, sequence);
         let checks = ProducerChecks { transaction: Some(&transaction), ..ProducerChecks::default() };
-        self.fixture.partition.append(batch, Acks::All, 0, checks).map(|appended| appended.base_offset.0)
+        self.fixture
+            .partition
+            .append(AppendOrigin::Client(&batch, checks), Acks::All, 0)
+            .map(|appended| appended.base_offset.0)
     }
 
     fn write_markers(&self, confirmed_epoch: Option<LeaderEpoch>) -> Result<WrittenMarkers, ProduceError> {
@@ -201,7 +209,7 @@ fn lost_marker_is_written_again_before_the_producer_can_append() {
     assert!(scenario.write_markers(Some(LeaderEpoch(0))).is_ok());
     assert_eq!((scenario.produce(1, 0).ok(), scenario.log().as_str()), (Some(2), "rCr"));
     assert!(!scenario.fixture.partition.has_unchecked_transactions());
-    assert_eq!(scenario.fixture.partition.metrics.unexplained_transactions.get(), 0);
+    assert_eq!(scenario.fixture.partition.log_dir.metrics().unexplained_transactions.get(), 0);
 }
 
 #[test]
@@ -213,7 +221,7 @@ fn records_with_an_unknown_outcome_do_not_commit_with_a_later_transaction() {
     scenario.end(true);
     assert!(scenario.write_markers(Some(LeaderEpoch(0))).is_ok());
     assert_eq!((scenario.log().as_str(), scenario.stable_and_committed()), ("rAC", (3, 3)));
-    assert_eq!(scenario.fixture.partition.metrics.unexplained_transactions.get(), 1);
+    assert_eq!(scenario.fixture.partition.log_dir.metrics().unexplained_transactions.get(), 1);
 }
 
 #[test]
@@ -229,4 +237,23 @@ fn retention_does_not_pass_an_unreported_marker() {
     assert_eq!(limit_and_proposal(), (1, None));
     scenario.report(0);
     assert_eq!(limit_and_proposal(), (2, Some(2)));
+}
+
+#[tokio::test]
+async fn worker_leaves_a_roll_to_another_thread_even_if_a_marker_causes_it() {
+    // A batch has 69 bytes, and a marker 78. Two batches would therefore fit in either segment.
+    for (segment_bytes, written) in [(140, "r"), (200, "rC")] {
+        let scenario = with_open_transaction("async", false);
+        let partition = &scenario.fixture.partition;
+        partition.set_config(config("async"), LogOptions { segment_bytes, ..LogOptions::default() });
+        scenario.end(true);
+        scenario.begin();
+
+        let (batch, transaction) = scenario.request(0, 1);
+        let checks = ProducerChecks { transaction: Some(&transaction), ..ProducerChecks::default() };
+        assert!(matches!(partition.try_append(&batch, checks, Acks::All, 0).await, Err(ProduceError::WouldBlock)));
+        assert_eq!(scenario.log(), written);
+        assert_eq!(scenario.produce(0, 1).ok(), Some(2));
+        assert_eq!(scenario.log(), "rCr");
+    }
 }

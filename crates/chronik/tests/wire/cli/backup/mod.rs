@@ -13,11 +13,11 @@ use serde_json::Value;
 use crate::cli::harness::Cli;
 
 const FREQUENT_COMPACTION: &str = "log.cleaner.backoff.ms=50";
-const STAGED_MARKER: &str = "retention.bytes=9223372036854775058";
+const RESTORING: &str = "write.state=restoring";
 
 /// Creates a topic as an interrupted restore leaves it, with further flags of `topic create`.
 fn create_staged(cli: &Cli, topic: &str, flags: &[&str]) {
-    cli.run(0, &[&["topic", "create", topic, "-c", STAGED_MARKER, "-c", "retention.ms=-1"], flags].concat());
+    cli.run(0, &[&["topic", "create", topic, "-c", RESTORING, "-c", "retention.ms=-1"], flags].concat());
 }
 
 /// Returns the path of the test's backup directory.

@@ -184,7 +184,8 @@ fn interrupted_restore_continues_unless_another_client_has_written() {
     let (mut target, restore) = start_restore();
     restore.signal("-STOP");
     throttle(&target, "producer_byte_rate", false);
-    target.run_with_input(0, &["produce", "t"], "intruder\n");
+    let base_offset = target.json(0, &["topic", "offsets", "t"])[0]["end_offset"].as_i64().unwrap();
+    assert_eq!(send_restored(&target, "t", Batch { base_offset, ..Batch::one(b"intruder") }.encode()), NONE);
     // The restart ends the throttle time of the connection, and fails the request that may wait on it.
     target.broker.as_mut().unwrap().kill_and_restart().unwrap();
     assert_eq!(restore.stop("-CONT"), 1);
@@ -242,6 +243,7 @@ fn broker_appends_only_valid_restored_batches_at_the_log_end_offset() {
     // These offsets do not fit in the 32 bits of a batch or a segment.
     assert_eq!(send_restored(&cli, "t", gap(5, i32::MAX - 1)), NONE);
     assert_eq!(send_restored(&cli, "t", gap((1 << 31) + 4, i32::MAX - 1)), NONE);
+    cli.run(0, &["config", "unset", "write.state", "--topic", "t"]);
     assert_eq!(produce_batch(&cli, "t", &Batch::one(b"c")), (1 << 32) + 3);
     let dir = backup_dir(&cli);
     cli.run(0, &["backup", &dir]);

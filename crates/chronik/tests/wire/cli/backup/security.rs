@@ -123,10 +123,9 @@ fn restored_writes_are_audited_whenever_the_connection_or_the_partition_changes(
     let cli = Cli::start_with(&[AUTHORIZER, "super.users=User:ANONYMOUS"]);
     for topic in ["a", "b"] {
         create_staged(&cli, topic, &[]);
-        cli.run_with_input(0, &["produce", topic], "first\n");
     }
     let mut connections = [connect(&cli), connect(&cli)];
-    for (connection, topic, base_offset) in [(0, "a", 1), (0, "a", 2), (1, "a", 3), (1, "a", 4), (1, "b", 1)] {
+    for (connection, topic, base_offset) in [(0, "a", 0), (0, "a", 1), (1, "a", 2), (1, "a", 3), (1, "b", 0)] {
         let batch = Batch { base_offset, ..Batch::one(b"backdated") }.encode();
         assert_eq!(send_restored_on(&mut connections[connection], topic, vec![batch]).error_code, 0);
     }

@@ -4,12 +4,14 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::thread;
 
+use chronik_protocol::messages::alter_configs_request::AlterConfigsResource;
 use chronik_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use chronik_protocol::messages::{GroupId, OffsetCommitRequest, TopicName};
+use chronik_protocol::messages::{AlterConfigsRequest, GroupId, OffsetCommitRequest, TopicName};
 use chronik_protocol::request;
 
 use super::restore::{connect, produce_batch, send_restored, send_restored_on};
 use super::*;
+use crate::cli::transactions::Transaction;
 use crate::support::batch::Batch;
 use crate::support::errors::NONE;
 
@@ -24,15 +26,51 @@ fn segment_count(cli: &Cli, topic: &str) -> usize {
 }
 
 #[test]
+fn staged_topic_rejects_producers_and_transactions_until_an_operator_makes_it_writable() {
+    let mut cli = Cli::start();
+    create_staged(&cli, "t", &[]);
+    let topic = AlterConfigsResource::default().with_resource_type(2).with_resource_name("t".into());
+    let remove_all = AlterConfigsRequest::default().with_resources(vec![topic]);
+    let mut conn = connect(&cli);
+    conn.send(&request::encode(&remove_all, 2, 1, "test").unwrap()).unwrap();
+    let (_, response) = request::decode_response::<AlterConfigsRequest>(conn.recv().unwrap().into(), 2).unwrap();
+    assert_eq!(response.responses[0].error_code, NONE);
+    cli.broker.as_mut().unwrap().kill_and_restart().unwrap();
+
+    assert!(cli.run(0, &["config", "describe", "--topic", "t"]).out.contains("restoring"));
+    let error = cli.run_with_input(1, &["produce", "t"], "early\n").err;
+    assert!(error.contains(RESTORING), "{error}");
+    assert_eq!(Transaction::try_open(&cli, "t", "early").err(), Some(POLICY_VIOLATION));
+
+    cli.run(0, &["config", "unset", "write.state", "--topic", "t"]);
+    let error = cli.run(1, &["config", "set", "--topic", "t", RESTORING]).err;
+    assert!(error.contains("only when a topic is created"), "{error}");
+    assert_eq!(send_restored(&cli, "t", Batch::one(b"late").encode()), POLICY_VIOLATION);
+    assert_eq!(produce_batch(&cli, "t", &Batch::one(b"v")), 0);
+}
+
+#[test]
+fn backup_warns_about_a_staged_topic_and_does_not_copy_its_write_state() {
+    let source = Cli::start();
+    create_staged(&source, "t", &[]);
+    let dir = backup_dir(&source);
+    let summary = source.json(0, &["backup", &dir]);
+    assert!(has_warning(&summary, "topic t may be incomplete"), "{summary}");
+    assert_eq!(produce_batch(&restore_into_new_broker(&dir), "t", &Batch::one(b"v")), 0);
+}
+
+#[test]
 fn earlier_generation_is_not_restored_over_a_staged_later_one() {
     let source = Cli::start();
     let dir = backup_dir(&source);
-    for input in ["old\n", "new\n"] {
-        source.run_with_input(0, &["produce", "t"], input);
+    let target = Cli::start();
+    source.run(0, &["topic", "create", "t", "-c", "retention.ms=-1"]);
+    create_staged(&target, "t", &[]);
+    for batch in [Batch::one(b"old"), Batch::one(b"new")] {
+        let base_offset = produce_batch(&source, "t", &batch);
         source.run(0, &["backup", &dir]);
+        assert_eq!(send_restored(&target, "t", Batch { base_offset, ..batch }.encode()), NONE);
     }
-    let target = restore_into_new_broker(&dir);
-    target.run(0, &["config", "set", "--topic", "t", STAGED_MARKER]);
     assert!(target.run(1, &["restore", &dir, "--generation", "1"]).err.contains("differ from the backup: t;"));
     assert_eq!(target.json(0, &["restore", &dir])["topics"][0]["result"], "restored");
 

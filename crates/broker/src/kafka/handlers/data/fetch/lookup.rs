@@ -1,19 +1,18 @@
-//! Resolves the topics of a fetch, checks their ACLs and finds the replicas to read.
+//! Resolves the topics of a fetch, checks their ACLs and opens their readers.
 
 use std::collections::HashMap;
 
 use chronik_metadata::Image;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::FetchRequest;
-use chronik_protocol::types::LeaderEpoch;
 use chronik_security::acl::{Operation, ResourceType};
 
-use super::{Context, FetchParams};
+use super::{Context, FetchContext};
 use crate::access::authorization::Access;
 use crate::context::topics;
 use crate::kafka::handlers::data::fetch_session::{Target, TargetKey};
 use crate::kafka::handlers::wire_name;
-use crate::partitions::{NO_EPOCH, Partitions, Readable};
+use crate::partitions::PartitionReader;
 
 /// Resolves topic IDs to names (Fetch v13+, KIP-516). Unknown IDs get an empty name. Repeated IDs share one allocation
 /// of the name.
@@ -35,51 +34,52 @@ pub(super) fn may_read_all(cx: &Context<'_>, request: &FetchRequest) -> bool {
     cx.access.is_none_or(|access| request.topics.iter().all(|topic| may_read(access, &topic.topic)))
 }
 
-pub(super) async fn find(
-    cx: &Context<'_>,
-    image: &Image,
-    target: &Target,
-    params: &FetchParams,
-) -> Result<Readable, ErrorCode> {
-    let TargetKey { topic_id, topic, index } = &target.key;
-    let is_allowed = |name: &str| match (cx.access, params.follower) {
-        _ if params.is_node => true,
-        (_, Some(_)) => false,
-        // Without an authorizer, clients may read the metadata log only if no SCRAM user has ever been created. The log
-        // contains the SCRAM credentials, even of deleted users, and these allow offline password guessing.
-        (None, None) => name != topics::META || image.salt_secret().is_empty(),
-        (Some(access), None) if name == topics::META => access.authorize_cluster(Operation::ClusterAction),
-        (Some(access), None) => access.authorize_read(name),
-    };
-    let allowed = |name: &str| if is_allowed(name) { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed) };
-    let found = if params.by_topic_id {
-        let found = topics::find_by_id(image, *topic_id)
-            .map_err(|unknown| stale_topic_id_error(image, &target.name).unwrap_or(unknown))?;
-        allowed(found.name())?;
-        found
-    } else {
-        // Authorization is checked before the topic lookup, so that an unauthorized client cannot learn whether the
-        // topic exists.
-        allowed(topic)?;
-        topics::find_by_name(image, topic)?
-    };
-    let partitions = &cx.broker.partitions;
-    let readable = match &found {
-        topics::ResolvedTopic::Topic(topic) if params.is_debug_fetch => {
-            match partitions.open(topic, *index, Partitions::get_replica).await {
-                // A repair gets a final error, because this replica may be waiting for the same records.
-                Ok(replica) if partitions.may_lack_tombstones(image, &replica) => {
-                    Err(if params.is_node { ErrorCode::CorruptMessage } else { ErrorCode::NotLeaderOrFollower })
-                }
-                found => found.map(Readable::Data),
+impl FetchContext<'_> {
+    /// Looks up the partition and subscribes to it, so that the fetch is notified of any later change.
+    pub(super) async fn find_and_watch(&self, id: u64, target: &mut Target) -> Result<PartitionReader<'_>, ErrorCode> {
+        loop {
+            let reader = self.find(target).await?;
+            let Some(watches) = reader.watches() else { return Ok(reader) };
+            if target.watch.as_ref().is_some_and(|watch| watch.rearm(watches)) {
+                return Ok(reader);
             }
+            target.watch = Some(watches.add(&self.waiter, id));
+            target.progress = None;
+            // A reopened log does not know the position of a follower, which sends it again only if it changes.
+            target.is_in_request = true;
+            // The partition may have been closed or deleted just before the fetch subscribed to its changes, so the
+            // loop looks it up again.
         }
-        _ => {
-            let client_epoch = LeaderEpoch(target.request.current_leader_epoch).max(NO_EPOCH);
-            partitions.readable(image, &found, *index, params.read_from, client_epoch).await
-        }
-    };
-    readable.map_err(|e| topics::deleted_topic_error(e, false))
+    }
+
+    async fn find(&self, target: &Target) -> Result<PartitionReader<'_>, ErrorCode> {
+        let image = &*self.image;
+        let params = self.params;
+        let TargetKey { topic_id, topic, index } = &target.key;
+        let is_allowed = |name: &str| match (&self.access, params.follower) {
+            _ if params.is_node => true,
+            (_, Some(_)) => false,
+            // Without an authorizer, clients may read the metadata log only if no SCRAM user has ever been created. The
+            // log contains the SCRAM credentials, even of deleted users, and these allow offline password guessing.
+            (None, None) => name != topics::META || image.salt_secret().is_empty(),
+            (Some(access), None) if name == topics::META => access.authorize_cluster(Operation::ClusterAction),
+            (Some(access), None) => access.authorize_read(name),
+        };
+        let allowed = |name: &str| if is_allowed(name) { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed) };
+        let found = if params.by_topic_id {
+            let found = topics::find_by_id(image, *topic_id)
+                .map_err(|unknown| stale_topic_id_error(image, &target.name).unwrap_or(unknown))?;
+            allowed(found.name())?;
+            found
+        } else {
+            // Authorization is checked before the topic lookup, so that an unauthorized client cannot learn whether the
+            // topic exists.
+            allowed(topic)?;
+            topics::find_by_name(image, topic)?
+        };
+        let partitions = &self.cx.broker.partitions;
+        PartitionReader::open(partitions, image, &found, *index, params.read_from, target.leader_epoch()).await
+    }
 }
 
 /// Returns Kafka's error for a topic ID that no longer exists: `INCONSISTENT_TOPIC_ID` if another topic has its `name`,

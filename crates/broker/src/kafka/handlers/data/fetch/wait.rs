@@ -6,42 +6,13 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 
 use chronik_metadata::Image;
-use chronik_protocol::types::LeaderEpoch;
 use tokio::sync::watch;
 use tokio::task::yield_now;
-use tokio::time::{Duration, Instant, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
-use super::Context;
-use super::{FetchContext, FetchParams};
-use crate::kafka::handlers::data::fetch_session::{FetchKind, Target, Targets};
-use crate::partitions::{NO_EPOCH, Readable, Waiter};
-
-/// The number of partitions up to which a fetch never lingers.
-const MAX_IMMEDIATE_PARTITIONS: usize = 2_000;
-/// The time for which a fetch lingers for each further partition.
-const LINGER_PER_PARTITION: Duration = Duration::from_micros(12);
-const MAX_LINGER: Duration = Duration::from_millis(200);
-/// The approximate size in bytes of a partition without records in a response.
-const PARTITION_BYTES: usize = 32;
-
-/// A short wait for more records, although `min_bytes` are available (decision 0065).
-///
-/// Without a session, every response costs the broker and the client CPU time for each partition, however few records
-/// it has. A response for many partitions therefore waits until its records are as large as its list of partitions.
-#[derive(Clone, Copy)]
-pub(super) struct Linger {
-    pub(super) until: Instant,
-    pub(super) min_bytes: usize,
-}
-
-impl Linger {
-    pub(super) fn of(kind: &FetchKind) -> Option<Linger> {
-        let FetchKind::Repeated(targets, _) = kind else { return None };
-        let excess = targets.len().saturating_sub(MAX_IMMEDIATE_PARTITIONS);
-        let wait = LINGER_PER_PARTITION.saturating_mul(u32::try_from(excess).unwrap_or(u32::MAX));
-        Some(Linger { until: Instant::now() + wait.min(MAX_LINGER), min_bytes: targets.len() * PARTITION_BYTES })
-    }
-}
+use super::{Context, FetchContext, FetchParams};
+use crate::kafka::handlers::data::fetch_session::{Target, Targets};
+use crate::partitions::Waiter;
 
 /// Waits until the partitions have grown by `missing` bytes since the last read, another change has to be reported,
 /// `deadline` passes, or the fetch is interrupted. Returns whether anything changed.
@@ -60,7 +31,11 @@ pub(super) async fn for_new_data(
         tokio::select! {
             biased;
             () = poll_fn(|_| if is_interrupted(cx, params) { Poll::Ready(()) } else { Poll::Pending }) => break,
-            changed = timeout_at(deadline, next_change(targets.waiter(), metadata.as_mut())) => if changed.is_err() { break },
+            changed = timeout_at(deadline, next_change(targets.waiter(), metadata.as_mut())) => {
+                if changed.is_err() {
+                    break;
+                }
+            }
         }
         grown = grown.saturating_add(growth(cx, targets, params, derived).await);
         if grown < missing {
@@ -111,18 +86,18 @@ async fn growth(cx: &Context<'_>, targets: &mut Targets, params: &FetchParams, d
 impl FetchContext<'_> {
     /// Returns the number of bytes by which one partition has grown, or `u64::MAX` if it has to be reread immediately.
     async fn growth(&self, id: u64, target: &mut Target) -> u64 {
-        let Ok(partition) = self.find_and_watch(id, target).await else { return u64::MAX };
-        if partition.check_epoch(LeaderEpoch(target.request.current_leader_epoch).max(NO_EPOCH)).is_err() {
+        let Ok(reader) = self.find_and_watch(id, target).await else { return u64::MAX };
+        if reader.check_epoch(target.leader_epoch()).is_err() {
             return u64::MAX;
         }
-        let progress = self.params.progress(&partition);
-        let first_unstable = self.params.first_unstable(&partition);
-        match (target.progress.replace(progress), &partition) {
+        let progress = self.params.progress(&reader);
+        let first_unstable = self.params.first_unstable(&reader);
+        match target.progress.replace(progress) {
             // The number of bytes that have become stable is unknown.
             _ if first_unstable != target.first_unstable => u64::MAX,
-            (Some(_), _) if first_unstable.is_some() => 0,
-            (Some(before), Readable::Data(_)) => progress.saturating_sub(before),
-            (Some(before), Readable::Meta(_) | Readable::System(_)) if before == progress => 0,
+            Some(_) if first_unstable.is_some() => 0,
+            Some(before) if reader.watches().is_some() => progress.saturating_sub(before),
+            Some(before) if before == progress => 0,
             // The growth is unknown, so the partition must be reread: either its log was replaced since the last read,
             // or it is derived from the metadata, and its growth is not measured in bytes.
             _ => u64::MAX,

@@ -1,4 +1,4 @@
-//! Large consumer fetches without a session (decision 0065).
+//! Large consumer fetches without a session (`docs/decisions/protocol.md`).
 //!
 //! A client that does not implement KIP-227, such as librdkafka, lists all of its partitions in every request. Its
 //! connection keeps the partitions of the last request, so that the next one reads only those that have changed.

@@ -7,7 +7,7 @@ use chronik_protocol::Uuid;
 use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::messages::TopicName as WireTopicName;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
-use chronik_protocol::types::{MAX_TOPIC_NAME, Offset, PartitionId};
+use chronik_protocol::types::{LeaderEpoch, MAX_TOPIC_NAME, Offset, PartitionId};
 
 use super::{MAX_PARTITIONS, Reservation};
 use crate::kafka::handlers::wire_name;
@@ -67,6 +67,11 @@ pub(crate) struct Target {
 impl Target {
     pub(crate) fn fetch_offset(&self) -> Offset {
         Offset(self.request.fetch_offset)
+    }
+
+    /// Returns the client's current leader epoch. As in Kafka, any negative epoch counts as unknown.
+    pub(crate) fn leader_epoch(&self) -> LeaderEpoch {
+        LeaderEpoch(self.request.current_leader_epoch).max(LeaderEpoch::UNKNOWN)
     }
 }
 

@@ -1,9 +1,10 @@
-//! Appends the batches that `chronik restore` sends in a private tagged field of a Produce request (decision 0058).
+//! Appends the batches that `chronik restore` sends in a private tagged field of a Produce request
+//! (`docs/decisions/tools.md`).
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_config::TopicConfig;
+use chronik_config::{TopicConfig, WriteState};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::ProduceRequest;
@@ -12,18 +13,17 @@ use chronik_protocol::records::Limits;
 use chronik_protocol::restore::{self, InvalidRestoredBatch};
 use chronik_protocol::types::PartitionId;
 use chronik_replication::Acks;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::{Context, PendingPartition, ProduceRejection, reject};
 use crate::access::authorization::AuditedChanges;
+use crate::cluster::reconciler::Stage;
 use crate::kafka::handlers::prelude::{ALL_RESOURCES, json, partition_label};
 use crate::limits::time_slice::TimeSlice;
-use crate::partitions::Partition;
+use crate::partitions::{Partition, ProduceError};
 
 /// The partition index with which a client checks that it may send restored batches. Nothing is written.
 pub(super) const PROBE_PARTITION: PartitionId = PartitionId(-1);
-/// The `retention.bytes` with which `chronik restore` marks a topic as staged.
-const STAGED_RETENTION_BYTES: i64 = 9_223_372_036_854_775_058;
 /// The maximum number of segments that one request rolls. Each roll waits for the disk under the partition's lock.
 const MAX_ROLLS: usize = 8;
 /// The size in bytes of a time index entry, which is larger than an offset index entry.
@@ -40,11 +40,22 @@ pub(super) fn probe_response() -> PendingPartition {
     reject(ErrorCode::None, None).into_pending(PROBE_PARTITION)
 }
 
+/// Waits until the partitions have the write states that were committed when the request arrived. Producers do not
+/// retry the error of a restoring topic, so a leader must not return it after the restore has finished.
+pub(super) async fn confirm_write_state(cx: &Context<'_>, deadline: Instant) -> Result<(), ProduceRejection> {
+    let catch_up = async {
+        cx.broker.controller.catch_up_to(cx.origin.received).await.ok()?;
+        cx.broker.reconciler.wait_for(Stage::Logs).await;
+        Some(())
+    };
+    timeout_at(deadline, catch_up).await.ok().flatten().ok_or_else(|| reject(ErrorCode::NotLeaderOrFollower, None))
+}
+
 /// Validates and appends the first restored batches, as many as [`MAX_ROLLS`] allows. The response's base offset is the
 /// offset after them, at which the client continues.
 ///
 /// The topic's limits on sizes and timestamps do not apply, because they may have changed since the records were
-/// produced. The topic must therefore be staged.
+/// produced. The partition therefore accepts the batches only in the write state `restoring`.
 pub(super) async fn append(
     cx: &Context<'_>,
     topic: &str,
@@ -54,9 +65,9 @@ pub(super) async fn append(
 ) -> Result<PendingPartition, ProduceRejection> {
     let env = &cx.broker.env;
     let config = partition.config();
-    if config.retention_bytes != STAGED_RETENTION_BYTES {
-        let message = "only a topic that chronik restore has created and not yet completed accepts restored batches";
-        return Err(reject(ErrorCode::PolicyViolation, Some(message.into())));
+    // The partition checks this again, but only after the costly validation.
+    if config.write_state != WriteState::Restoring {
+        return Err(reject(ErrorCode::PolicyViolation, Some(ProduceError::NotRestoring.to_string())));
     }
     cx.offload(env).await;
     let invalid = |e: InvalidRestoredBatch| reject(ErrorCode::InvalidRecord, Some(e.to_string()));

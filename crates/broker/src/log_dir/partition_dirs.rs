@@ -2,10 +2,9 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use chronik_env::Env;
 use chronik_env::fs::{Disk, is_resource_exhausted};
 use chronik_env::task::{Pool, Tasks};
 use chronik_protocol::types::{PartitionId, TopicId, TopicName};
@@ -20,17 +19,15 @@ use crate::log_dir::DataDir;
 /// number.
 const DELETE_SUFFIX: &str = "-delete";
 
-#[derive(Clone)]
-pub(crate) struct LogDirs {
-    env: Env,
+pub(crate) struct PartitionDirs {
     dir: Arc<DataDir>,
     /// Queue of directories to delete. The first entry is being deleted.
     removals: Arc<Mutex<VecDeque<PathBuf>>>,
 }
 
-impl LogDirs {
-    pub(crate) fn new(env: Env, dir: Arc<DataDir>) -> Self {
-        LogDirs { env, dir, removals: Arc::default() }
+impl PartitionDirs {
+    pub(crate) fn new(dir: Arc<DataDir>) -> Self {
+        PartitionDirs { dir, removals: Arc::default() }
     }
 
     pub(crate) fn path_of(&self, topic: &str, index: PartitionId) -> PathBuf {
@@ -67,7 +64,7 @@ impl LogDirs {
 
     /// Renames a partition's directory and deletes it in the background. The caller must have verified that the
     /// directory belongs to `topic_id` and that no checkpoint refers to it.
-    pub(crate) fn remove(&self, topic: &str, index: PartitionId, topic_id: TopicId) -> io::Result<()> {
+    pub(super) fn remove(&self, topic: &str, index: PartitionId, topic_id: TopicId) -> io::Result<()> {
         let from = self.path_of(topic, index);
         let to = self.dir.path().join(format!("{}-{index}{DELETE_SUFFIX}", encode_id(topic_id)));
         let renamed = self.dir.disk().rename(&from, &to).or_else(|e| match e.kind() {
@@ -92,7 +89,7 @@ impl LogDirs {
 
     /// Deletes the `.log` files of a removed partition to free disk space. `partition.metadata` is kept, because it
     /// must identify the directory's topic for as long as a checkpoint file has an entry for the partition.
-    pub(crate) fn remove_logs(&self, topic: &str, index: PartitionId) -> io::Result<()> {
+    pub(super) fn remove_logs(&self, topic: &str, index: PartitionId) -> io::Result<()> {
         let dir = self.path_of(topic, index);
         let names = match self.dir.disk().names(&dir) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -119,18 +116,14 @@ impl LogDirs {
     }
 
     /// Queues a directory that is no longer in use for deletion in the background.
-    pub(crate) fn remove_later(&self, path: PathBuf) {
+    pub(super) fn remove_later(&self, path: PathBuf) {
         let mut removals = self.removals.lock();
         removals.push_back(path);
         // Each directory is deleted by a separate job, one at a time, so that deleting a large topic does not starve
         // other blocking jobs.
         if removals.len() == 1 {
-            remove_first(self.env.tasks.clone(), self.dir.disk().clone(), self.removals.clone(), 0);
+            remove_first(self.dir.env().tasks.clone(), self.dir.disk().clone(), self.removals.clone(), 0);
         }
-    }
-
-    pub(crate) fn root(&self) -> &Path {
-        self.dir.path()
     }
 }
 
@@ -142,28 +135,32 @@ fn remove_first(
     removals: Arc<Mutex<VecDeque<PathBuf>>>,
     mut durable: usize,
 ) {
-    tasks.clone().run_on(Pool::LogIo, Box::new(move || {
-        let Some(path) = removals.lock().front().cloned() else { return };
-        // A power loss could otherwise undo the rename, and leave a partition directory with only some of its files.
-        let mut flushed = Ok(());
-        if let Some(parent) = path.parent().filter(|_| durable == 0) {
-            let renamed = removals.lock().iter().take_while(|queued| queued.parent() == Some(parent)).count();
-            flushed = disk.sync_dir(parent).inspect(|()| durable = renamed);
-        }
-        if let Err(e) = flushed.and_then(|()| disk.remove_dir_all(&path))
-            && e.kind() != io::ErrorKind::NotFound
-        {
-            error!(dir = %path.display(), "cannot delete a directory that is no longer in use; its files still use disk space: {e}");
-        }
-        let is_done = {
-            let mut removals = removals.lock();
-            removals.pop_front();
-            removals.is_empty()
-        };
-        if !is_done {
-            remove_first(tasks, disk, removals, durable.saturating_sub(1));
-        }
-    }));
+    tasks.clone().run_on(
+        Pool::LogIo,
+        Box::new(move || {
+            let Some(path) = removals.lock().front().cloned() else { return };
+            // A power loss could otherwise undo the rename, and leave a partition directory with only some of its files.
+            let mut flushed = Ok(());
+            if let Some(parent) = path.parent().filter(|_| durable == 0) {
+                let renamed = removals.lock().iter().take_while(|queued| queued.parent() == Some(parent)).count();
+                flushed = disk.sync_dir(parent).inspect(|()| durable = renamed);
+            }
+            if let Err(e) = flushed.and_then(|()| disk.remove_dir_all(&path))
+                && e.kind() != io::ErrorKind::NotFound
+            {
+                error!(dir = %path.display(),
+                "cannot delete a directory that is no longer in use; its files still use disk space: {e}");
+            }
+            let is_done = {
+                let mut removals = removals.lock();
+                removals.pop_front();
+                removals.is_empty()
+            };
+            if !is_done {
+                remove_first(tasks, disk, removals, durable.saturating_sub(1));
+            }
+        }),
+    );
 }
 
 /// Parses a directory name of the form `<topic>-<partition>`. Returns `None` for any other name.

@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use chronik_env::task::Pool;
+use chronik_protocol::types::PartitionKey;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::Partition;
 use crate::log_dir::DataDir;
 use crate::metrics::LogMetrics;
 
@@ -23,16 +23,22 @@ const MAX_PAUSE_STEP: Duration = Duration::from_micros(500);
 /// The range of the number of steps in a pause. It ends early if all replica fetchers have staged new batches.
 const PAUSE_STEPS: RangeInclusive<u32> = 2..=8;
 
+/// A writer that waits for a commit of the journal.
+pub(crate) trait CommitListener: Send + Sync {
+    /// Handles the end of a commit, which may have failed. It runs on the journal's thread, so it must return quickly.
+    fn on_commit(self: Arc<Self>);
+}
+
 /// The group commit of one data directory.
-pub(crate) struct GroupCommit {
-    pub(super) dir: Arc<DataDir>,
-    pub(super) metrics: Arc<LogMetrics>,
+pub(crate) struct JournalCommitter {
+    dir: Arc<DataDir>,
+    metrics: Arc<LogMetrics>,
     queue: Mutex<Queue>,
     pause: Mutex<Option<Pause>>,
     /// The number of replica fetchers that have started to wait since the last commit began.
     new_fetchers: AtomicUsize,
     /// Notified if the journal needs a checkpoint.
-    pub(super) checkpoint_due: Notify,
+    checkpoint_due: Notify,
 }
 
 /// A delay of the next commit, in which the writers that a slow commit has released can submit their next batches.
@@ -64,21 +70,21 @@ impl Pause {
 
 #[derive(Default)]
 struct Queue {
-    waiting: Vec<Arc<Partition>>,
+    waiting: Vec<Arc<dyn CommitListener>>,
     /// Whether a job is queued or running. It queues the next job itself if more partitions are waiting.
     is_scheduled: bool,
 }
 
-impl GroupCommit {
-    pub(crate) fn new(dir: Arc<DataDir>, metrics: Arc<LogMetrics>) -> Arc<Self> {
+impl JournalCommitter {
+    pub(super) fn new(dir: Arc<DataDir>, metrics: Arc<LogMetrics>) -> Arc<Self> {
         let (queue, pause, new_fetchers, checkpoint_due) = Default::default();
-        Arc::new(GroupCommit { dir, metrics, queue, pause, new_fetchers, checkpoint_due })
+        Arc::new(JournalCommitter { dir, metrics, queue, pause, new_fetchers, checkpoint_due })
     }
 
-    /// Schedules a commit, after which [`Partition::on_commit`] is called.
-    pub(super) fn request(self: &Arc<Self>, partition: Arc<Partition>) {
+    /// Schedules a commit, after which [`CommitListener::on_commit`] is called.
+    pub(crate) fn request(self: &Arc<Self>, listener: Arc<dyn CommitListener>) {
         let mut queue = self.queue.lock();
-        queue.waiting.push(partition);
+        queue.waiting.push(listener);
         if !queue.is_scheduled {
             drop(queue);
             // The other batches of the same request can then join the commit.
@@ -103,15 +109,30 @@ impl GroupCommit {
         self.commit();
         // The commit may also contain the batches of partitions that arrived while it waited for its turn.
         take_waiting(&mut waiting);
-        waiting.iter().for_each(Partition::on_commit);
+        waiting.into_iter().for_each(CommitListener::on_commit);
         self.queue.lock().is_scheduled = false;
         self.schedule_if_idle();
     }
 
     /// Commits on the thread of a replica fetcher, and blocks until the batches that are staged now are committed.
-    pub(super) fn commit_for_fetcher(&self) {
+    pub(crate) fn commit_for_fetcher(&self) {
         self.new_fetchers.fetch_add(1, Ordering::Relaxed);
         self.commit();
+    }
+
+    /// Waits until the journal has a full file for [`JournalCommitter::checkpoint`] to retire.
+    pub(crate) async fn wait_for_full_journal(&self) {
+        while !self.dir.journal().needs_checkpoint() || self.dir.has_failed() {
+            self.checkpoint_due.notified().await;
+        }
+    }
+
+    /// Makes the journal's space reusable. `flush` must flush the given logs, and return whether it has succeeded.
+    pub(crate) fn checkpoint(&self, flush: impl FnOnce(Vec<PartitionKey>) -> bool) {
+        if let Err(e) = self.dir.journal().checkpoint(flush) {
+            self.dir.fail(&format!("cannot reuse a file of the journal: {e}"));
+        }
+        self.checkpoint_due.notify_one();
     }
 
     /// Blocks until the batches that are staged now have been committed. An error fails the data directory.

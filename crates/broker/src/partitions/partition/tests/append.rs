@@ -1,0 +1,59 @@
+//! Tests of the checks that depend on the origin of an append.
+
+use bytes::Bytes;
+
+use super::*;
+
+fn set_write_state(fixture: &Fixture, write_state: &str) {
+    let overrides = [("flush.mode", "async"), ("write.state", write_state)];
+    let config = TopicConfig::resolve(&Settings::defaults(), overrides.into_iter());
+    fixture.partition.set_config(Arc::new(config), LogOptions::default());
+}
+
+fn batch_at(offset: i64) -> Bytes {
+    let mut builder = BatchBuilder::new().base_offset(Offset(offset));
+    builder.push(0, None, Some(b"v"), &[]);
+    builder.build().expect("the batch builds")
+}
+
+fn copy(fixture: &Fixture, offset: i64) -> Result<Appended, ProduceError> {
+    let batch = batch_at(offset);
+    let header = BatchHeader::parse(&batch).expect("the batch header parses");
+    fixture.partition.append(AppendOrigin::Copied(&[(header, batch.slice(HEADER_LEN..))]), Acks::All, 0)
+}
+
+#[test]
+fn write_state_admits_either_clients_or_copies() {
+    let fixture = Fixture::new("async");
+    assert!(matches!(copy(&fixture, 0), Err(ProduceError::NotRestoring)));
+
+    set_write_state(&fixture, "restoring");
+    assert!(matches!(fixture.try_append(0), Err(ProduceError::Restoring)));
+    assert!(copy(&fixture, 0).is_ok());
+    assert!(matches!(copy(&fixture, 0), Err(ProduceError::NotAtLogEnd(Offset(1)))));
+
+    set_write_state(&fixture, "writable");
+    assert_eq!(fixture.append(0).base_offset, 1);
+}
+
+#[test]
+fn follower_replicates_a_restoring_topic_and_survives_a_corrupt_batch() {
+    let fixture = Fixture::new("async");
+    let partition = &fixture.partition;
+    set_write_state(&fixture, "restoring");
+    partition.apply_metadata(BrokerId(1), &led_by(2, 1), 0);
+    let apply = |records: &[u8]| {
+        let position = partition.next_fetch().expect("the follower can fetch");
+        let result = FetchReply::Records { first: Some(position.offset) };
+        let offsets = LeaderOffsets { log_start: Offset(0), high_watermark: Offset(2) };
+        let response = LeaderResponse { result, records, offsets, is_complete: true, clean_offset: None };
+        partition.apply_leader_response(&position, &response, 0)
+    };
+    assert_eq!(apply(&batch_at(0)), NextFetch::Continue);
+
+    let mut corrupt = batch_at(1).to_vec();
+    corrupt[HEADER_LEN] ^= 1;
+    assert_eq!(apply(&corrupt), NextFetch::BackOff);
+    assert_eq!(partition.offsets().high_watermark, 1);
+    assert!(!partition.log_dir.has_failed());
+}
