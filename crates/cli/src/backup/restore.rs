@@ -28,7 +28,7 @@ const MAX_COMMITTED_PARTITIONS: usize = 500;
 /// The state of a backed-up topic in the cluster.
 enum Target {
     Missing,
-    /// An earlier run has staged the topic, and has written each partition up to the given offset.
+    /// The topic is staged, and each partition has been written up to the given offset.
     Staged(TopicInfo, Vec<i64>),
     /// The topic has the backup's records, except for those that have been deleted since. It is not changed.
     Complete,
@@ -52,7 +52,10 @@ pub async fn run(args: &RestoreArgs, warnings: &mut Warnings) -> Result<Summary,
     if args.scope.includes_settings() && !args.skip.contains(&Part::Acls) {
         settings::check_authorizer(&mut session, &manifest.settings, warnings).await?;
     }
-    let targets = plan(&mut session, &directory, &manifest.topics, args).await?;
+    let mut targets = plan(&mut session, &directory, &manifest.topics, args).await?;
+    if !args.dry_run {
+        stage_missing(&mut session, &manifest.topics, &mut targets).await?;
+    }
     let topics = || manifest.topics.iter().zip(&targets);
     let is_complete = |(_, target): &(&Topic, &Target)| matches!(target, Target::Complete);
     let message = "these topics exist and their remaining records match the backup, so they are left as they are; to \
@@ -69,8 +72,10 @@ pub async fn run(args: &RestoreArgs, warnings: &mut Warnings) -> Result<Summary,
     for (topic, target) in topics() {
         let (records, result) = match target {
             Target::Complete => (Some(0), "exists"),
-            _ if args.dry_run => (None, "would restore"),
-            _ => (Some(restore_records(&mut session, &directory, topic, target, &progress).await?), "restored"),
+            Target::Staged(info, positions) if !args.dry_run => {
+                (Some(restore_records(&mut session, &directory, topic, info, positions, &progress).await?), "restored")
+            }
+            _ => (None, "would restore"),
         };
         let partitions = topic.partitions.len();
         let replicas = topic.replication_factor;
@@ -237,6 +242,15 @@ async fn create(
     session.retry(create).await
 }
 
+/// Stages all missing topics before any records are copied, because a producer could otherwise create one of them.
+async fn stage_missing(session: &mut Session, topics: &[Topic], targets: &mut [Target]) -> Result<(), CliError> {
+    for (topic, target) in topics.iter().zip(targets).filter(|(_, target)| matches!(target, Target::Missing)) {
+        let info = stage(session, topic).await.map_err(|e| cannot(&format!("create topic {}", topic.name), &e))?;
+        *target = Target::Staged(info, vec![0; topic.partitions.len()]);
+    }
+    Ok(())
+}
+
 /// Creates a staged topic, and waits until the metadata lists it.
 async fn stage(session: &mut Session, topic: &Topic) -> Result<TopicInfo, ClientError> {
     // The old brokers' retention is set now, in case an operator makes the topic writable before it is complete.
@@ -261,21 +275,14 @@ async fn restore_records(
     session: &mut Session,
     directory: &Directory,
     topic: &Topic,
-    target: &Target,
+    info: &TopicInfo,
+    positions: &[i64],
     progress: &Progress,
 ) -> Result<u64, CliError> {
-    let (info, positions) = match target {
-        Target::Staged(info, positions) => (info.clone(), positions.clone()),
-        _ => {
-            let staged =
-                stage(session, topic).await.map_err(|e| cannot(&format!("create topic {}", topic.name), &e))?;
-            (staged, vec![0; topic.partitions.len()])
-        }
-    };
     let mut records = 0;
     let mut starts = Vec::new();
-    for ((index, saved), position) in (0..).zip(&topic.partitions).zip(positions) {
-        let partition = PartitionRef { topic: &info, index };
+    for ((index, saved), &position) in (0..).zip(&topic.partitions).zip(positions) {
+        let partition = PartitionRef { topic: info, index };
         progress.add((position - saved.start_offset).max(0).unsigned_abs());
         records += replay::write(session, partition, (saved, directory.batches(saved)), position, progress).await?;
         starts.extend((saved.start_offset > 0).then(|| (topic.name.clone(), index, saved.start_offset)));

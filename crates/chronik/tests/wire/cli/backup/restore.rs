@@ -158,6 +158,7 @@ fn interrupted_restore_continues_unless_another_client_has_written() {
     let source = Cli::start();
     produce_bulk(&source, "t");
     source.run(0, &["group", "reset", "g", "--topic", "t", "--to", "590"]);
+    source.run(0, &["topic", "create", "u"]);
     let dir = backup_dir(&source);
     source.run(0, &["backup", &dir]);
     let start_restore = || {
@@ -173,6 +174,8 @@ fn interrupted_restore_continues_unless_another_client_has_written() {
 
     let (target, restore) = start_restore();
     assert_eq!(restore.stop("-KILL"), -1);
+    let configs = target.run(0, &["config", "describe", "--topic", "u"]);
+    assert!(configs.lines().iter().any(|line| line.contains("write.state restoring")), "later topics must be staged");
     assert_eq!(target.json(0, &["group", "list"]), json!([]));
     throttle(&target, "producer_byte_rate", false);
     let summary = target.json(0, &["restore", &dir]);
