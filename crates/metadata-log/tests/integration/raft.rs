@@ -564,3 +564,23 @@ async fn store_group(
         other => panic!("{other:?}"),
     }
 }
+
+/// The Raft driver handles up to 257 commands in one round.
+#[tokio::test(start_paused = true)]
+async fn close_is_handled_as_the_last_command_of_a_round() {
+    for earlier_commands in 255..=257 {
+        let cluster = TestCluster::new(1).await;
+        // The node receives no more messages, and the completed request shows that its queue has been drained.
+        cluster.isolated.lock().insert(1);
+        let log = Arc::clone(&cluster.running.lock()[&1].log);
+        assert!(with_timeout(log.transfer(BrokerId::NONE)).await.is_err());
+
+        // Each call queues a command, and the driver cannot run until this task waits.
+        for _ in 0..earlier_commands {
+            drop(log.transfer(BrokerId::NONE));
+        }
+        assert!(log.is_running());
+        with_timeout(log.close()).await;
+        assert!(!log.is_running(), "the log ignored a close after {earlier_commands} commands");
+    }
+}

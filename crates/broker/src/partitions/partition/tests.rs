@@ -33,6 +33,7 @@ use crate::partitions::purgatory::Waiter;
 
 mod append;
 mod compacted_segments;
+mod failed_log;
 mod transactions;
 
 const DIR: &str = "/data";
