@@ -11,7 +11,7 @@ pytestmark = pytest.mark.quick
 
 def test_every_fault_combination_names_a_test_that_exists():
     guide = (TESTS.parent / "docs/concepts/durability.md").read_text()
-    (section,) = re.findall(r"(?ms)^## Fault combinations$.*?(?=^## )", guide)
+    (section,) = re.findall(r"(?ms)^## Fault combinations$.*?(?=^## |\Z)", guide)
     rows = [line for line in section.splitlines() if line.startswith("| ") and not line.endswith("| Test |")]
     files = [*TESTS.glob("system/*/test_*.py"), *TESTS.parent.glob("crates/*/tests/**/*.rs")]
     defined = {name for file in files for name in re.findall(r"(?m)^(?:def|fn) (\w+)\(", file.read_text())}

@@ -90,7 +90,7 @@ fn write_connections(text: &mut Exposition, broker: &MonitoredBroker) {
     text.gauge("chronik_queued_connections", help, connections.queued());
     let help = "Number of connections refused because of a connection limit";
     text.counter("chronik_refused_connections", help, connections.refused.get());
-    let help = "Number of stalled unauthenticated connections and of HTTP connections closed to admit other clients";
+    let help = "Number of stalled unauthenticated connections and HTTP connections closed to admit other clients";
     text.counter("chronik_evicted_connections", help, connections.evicted.get());
     let help = "Number of connections that wait to start their TLS or SASL handshake";
     text.gauge("chronik_queued_handshakes", help, connections.queued_handshakes());
