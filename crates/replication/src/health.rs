@@ -65,7 +65,7 @@ pub enum Consequence {
     /// Do not fetch, which keeps the replica from joining the ISR.
     StopFetching,
     /// Serve neither clients nor followers.
-    ServeNobody,
+    RejectRequests,
     /// Serve no consumers.
     ServeNoConsumers,
     /// Serve neither the repair of another replica nor a debugging fetch.
@@ -89,7 +89,7 @@ const RULES: &[Rule] = &[
     when(&[Replicated], &[RetryRead]).unless(CorruptAhead),
     when(&[ProducerStateMissing], &[RejectProducerIds, SeekVerdict]),
     when(&[Incomplete], &[SeekVerdict, StayOpen, ProposeNoRetention, StopFetching, ReportIntactEnd, ReportIncomplete]),
-    when(&[Incomplete, Leading], &[ServeNobody, ServeNoConsumers]).unless(LastResort),
+    when(&[Incomplete, Leading], &[RejectRequests, ServeNoConsumers]).unless(LastResort),
     when(&[Incomplete], &[ServeNoConsumers]).unless(Leading),
     when(&[BelowRemovalBound], &[SupplyNoRepair]),
     when(&[BelowRemovalBound], &[ServeNoConsumers]).unless(Leading),
@@ -188,7 +188,7 @@ mod tests {
                 (StopFetching, has(Incomplete)),
                 (ReportIntactEnd, has(Incomplete)),
                 (SupplyNoRepair, has(BelowRemovalBound)),
-                (ServeNobody, is_withheld),
+                (RejectRequests, is_withheld),
                 (ServeNoConsumers, is_withheld || !can_serve),
                 (LeaveIsr, may_leave && has(Electable)),
                 (RequestEpoch, may_leave && has(RebuildDue) && has(Fetched)),

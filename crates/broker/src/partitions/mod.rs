@@ -109,7 +109,7 @@ impl Partitions {
         let key = PartitionKey { topic_id: topic.id, index };
         let open = self.open.read().get(&key).cloned();
         let partition = open.map_or_else(|| self.open_replica(key, true), Ok)?;
-        if !partition.is_leader() || self.health(&partition).requires(Consequence::ServeNobody) {
+        if !partition.is_leader() || self.health(&partition).requires(Consequence::RejectRequests) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         partition.mark_used();

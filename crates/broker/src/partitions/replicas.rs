@@ -25,7 +25,9 @@ impl Partitions {
             Err(ErrorCode::NotLeaderOrFollower) => {
                 let follower = self.get_follower(PartitionKey { topic_id: topic.id, index });
                 follower
-                    .filter(|replica| !replica.is_leader() || !self.health(replica).requires(Consequence::ServeNobody))
+                    .filter(|replica| {
+                        !replica.is_leader() || !self.health(replica).requires(Consequence::RejectRequests)
+                    })
                     .ok_or(ErrorCode::NotLeaderOrFollower)
             }
             found => found,
@@ -63,7 +65,7 @@ impl Partitions {
         for partition in self
             .all_open()
             .iter()
-            .filter(|partition| partition.is_leader() && !self.health(partition).requires(Consequence::ServeNobody))
+            .filter(|partition| partition.is_leader() && !self.health(partition).requires(Consequence::RejectRequests))
         {
             self.maybe_alter_isr(partition);
             markers.check_open_transactions(partition);

@@ -34,7 +34,9 @@ impl Partitions {
         lookup: Lookup,
     ) -> Result<Arc<Partition>, ErrorCode> {
         match self.get_if_open(topic.id, index) {
-            Some(partition) if partition.is_leader() && !self.health(&partition).requires(Consequence::ServeNobody) => {
+            Some(partition)
+                if partition.is_leader() && !self.health(&partition).requires(Consequence::RejectRequests) =>
+            {
                 partition.mark_used();
                 Ok(partition)
             }

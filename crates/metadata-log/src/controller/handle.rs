@@ -386,7 +386,7 @@ impl ControllerHandle {
     }
 
     /// Returns whether a request that was submitted in `epoch` failed only because the controller was busy or was
-    /// replaced. Its client should then retry on this node. A client that is told to find its coordinator again
+    /// replaced. Its client should then retry on this node. A client that must find its coordinator again
     /// disconnects, which a change of controller does not cause in Kafka.
     pub fn is_transient(&self, error: &SubmitError, epoch: LeaderEpoch) -> bool {
         match error {

@@ -15,7 +15,7 @@ use super::durable_log::DurableLog;
 pub(super) struct CleanerState {
     /// The highest removal bound that this replica has read from the metadata.
     bound: RemovalBound,
-    /// The offsets that followers are told. Compaction uses only these.
+    /// The offsets that the leader sends to followers. Compaction uses only these.
     offsets: RemovalOffsets,
     /// The log end offset at the last check, and the time at which a check first saw that offset.
     unchanged_since: Option<(Offset, Instant)>,
