@@ -2,8 +2,8 @@
 //!
 //! This crate owns the broker's asynchronous tasks and connects the other crates to the network, the disk and the
 //! clock. It does not define file formats (`chronik-storage`), implement Raft (`chronik-raft` and
-//! `chronik-metadata-log`), or contain the state machines of the controller, replication and groups (`chronik-metadata`,
-//! `chronik-replication` and `chronik-coordinator`).
+//! `chronik-metadata-log`), or contain the state machines of the controller, replication and groups
+//! (`chronik-metadata`, `chronik-replication` and `chronik-coordinator`).
 //!
 //! - [`Broker`] is a running node. [`Broker::start`] starts it and [`Broker::shutdown`] stops it cleanly.
 //! - [`StartError`] and [`DataDirError`] tell the operator why a broker cannot start.

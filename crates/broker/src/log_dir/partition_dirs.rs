@@ -139,7 +139,8 @@ fn remove_first(
         Pool::LogIo,
         Box::new(move || {
             let Some(path) = removals.lock().front().cloned() else { return };
-            // A power loss could otherwise undo the rename, and leave a partition directory with only some of its files.
+            // A power loss could otherwise undo the rename, and leave a partition directory with only some of its
+            // files.
             let mut flushed = Ok(());
             if let Some(parent) = path.parent().filter(|_| durable == 0) {
                 let renamed = removals.lock().iter().take_while(|queued| queued.parent() == Some(parent)).count();

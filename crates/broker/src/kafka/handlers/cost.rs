@@ -1,5 +1,6 @@
 //! Units for estimating the work of a request that is small on the wire but may be expensive to answer. An estimate is
-//! the number of items, as defined in [`crate::limits::offload`], that answering a request takes in addition to reading it.
+//! the number of items, as defined in [`crate::limits::offload`], that answering a request takes in addition to reading
+//! it.
 
 /// The estimate for a request whose work is proportional to its size.
 pub(crate) const PROPORTIONAL: usize = 0;
