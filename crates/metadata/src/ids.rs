@@ -22,7 +22,8 @@ mod tests {
 
     #[test]
     fn ids_are_deterministic_and_skip_those_in_use() {
-        let (mut a, mut b) = (Rng(7), Rng(7));
+        let mut a = Rng(7);
+        let mut b = Rng(7);
         let first = new_topic_id(&mut a, |_| false);
         assert_eq!(first, new_topic_id(&mut b, |_| false));
         assert_eq!(first.get_version_num(), 4);

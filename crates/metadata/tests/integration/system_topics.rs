@@ -116,7 +116,8 @@ fn offset_and_group_records_are_pinned() {
 
 #[test]
 fn transaction_records_are_pinned() {
-    let (mut image, id) = (image_with_topic(), || "g".to_owned());
+    let mut image = image_with_topic();
+    let id = || "g".to_owned();
     let topics = vec![TopicPartitions { topic_id: TOPIC, partitions: vec![4] }];
     let producer = ProducerRecord { id: 7, epoch: 1 };
     let init = TransactionalIdRecord { transactional_id: id(), producer, timeout_ms: 2, ..Default::default() };

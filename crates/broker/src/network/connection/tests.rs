@@ -40,7 +40,8 @@ fn started_request_completes_even_if_client_does_not_read() {
     /// The capacity of the in-memory socket in bytes, which is smaller than any response.
     const SOCKET_BUFFER_BYTES: usize = 16;
     let running = TestBroker::start();
-    let (network, disk) = (running.network(), running.disk.clone());
+    let network = running.network();
+    let disk = running.disk.clone();
     Builder::new_current_thread().enable_all().build().expect("runtime should start").block_on(async {
         let (ours, mut client) = tokio::io::duplex(SOCKET_BUFFER_BYTES);
         let attempt =
