@@ -74,7 +74,8 @@ impl Recoverer<'_> {
     /// Records a missing range for each segment that is lost, and for each closed segment that has lost its end.
     pub fn find_lost_records(&mut self, replica: ReplicaOptions) -> Result<(), OpenError> {
         let summaries = match self.listing.segments.len() {
-            1 => Summaries::new(),
+            // The only segment file is a closed segment if later segments were lost.
+            1 if self.listing.lost.is_empty() => Summaries::new(),
             _ => summary::read(self.disk(), &self.shared.dir).map_err(OpenError::io(&self.shared.dir))?,
         };
         self.list_lost_segments(&summaries);

@@ -74,6 +74,23 @@ fn truncated_segment_whose_successor_is_lost_later_is_repaired_in_order() {
 }
 
 #[test]
+fn truncated_segment_of_a_compacted_log_is_repaired_if_all_other_segments_are_lost() {
+    let (pristine, batches) = write_log();
+    let segments = log_names(&pristine);
+    for kept in &segments {
+        for last_shutdown in [LastShutdown::Unclean, LastShutdown::Clean] {
+            let disk = pristine.image(CrashMode::KeepAll, 1);
+            disk.corrupt(&dir().join(kept), |bytes| bytes.truncate(batches[0].len())).expect("cut the file");
+            segments.iter().filter(|name| *name != kept).for_each(|name| delete(&disk, name));
+            let (mut log, _) = open(&disk, &replica(true), with_recovery_point(END), last_shutdown);
+            let missing: i64 = log.corrupt_ranges().iter().map(|range| range.to_offset - range.from_offset).sum();
+            assert_eq!(missing, END - 2, "only one batch of {kept} is left");
+            read_and_repair(&mut log, &batches, &format!("{kept}, {last_shutdown:?}"));
+        }
+    }
+}
+
+#[test]
 fn deleted_or_truncated_file_hides_no_record() {
     let (pristine, batches) = write_log();
     let size = batches[0].len();
