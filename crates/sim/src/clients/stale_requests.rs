@@ -22,7 +22,7 @@ use crate::checks::processes;
 /// effect.
 type Incarnation = (Broker, Offset);
 
-/// Watches broker registrations until the run ends. When a broker's epoch changes, sends requests on behalf of its
+/// Watches broker registrations until the run ends. When a broker's epoch increases, sends requests on behalf of its
 /// previous incarnation.
 pub async fn send_after_restarts(run: RunContext, controllers: impl Fn() -> Vec<ControllerHandle>) {
     let mut incarnations = BTreeMap::<BrokerId, Incarnation>::new();
@@ -34,7 +34,7 @@ pub async fn send_after_restarts(run: RunContext, controllers: impl Fn() -> Vec<
         };
         let image = controller.image();
         for broker in image.brokers() {
-            let previous = incarnations.entry(broker.id).or_insert_with(|| (broker.clone(), image.offset()));
+            let Some(previous) = known_incarnation(&mut incarnations, broker, image.offset()) else { continue };
             if previous.0.epoch != broker.epoch {
                 send_stale_requests(&run, &controller, previous, &image).await;
             }
@@ -45,6 +45,17 @@ pub async fn send_after_restarts(run: RunContext, controllers: impl Fn() -> Vec<
             }
         }
     }
+}
+
+/// Returns the remembered incarnation of `broker`, or `None` if that incarnation is the newer one. A paused controller
+/// still appears active after it was replaced, and its image can have an outdated registration.
+fn known_incarnation<'a>(
+    incarnations: &'a mut BTreeMap<BrokerId, Incarnation>,
+    broker: &Broker,
+    offset: Offset,
+) -> Option<&'a mut Incarnation> {
+    let known = incarnations.entry(broker.id).or_insert_with(|| (broker.clone(), offset));
+    (known.0.epoch <= broker.epoch).then_some(known)
 }
 
 async fn send_stale_requests(
@@ -132,4 +143,24 @@ fn requests((incarnation, since): &Incarnation, image: &Image) -> Vec<Request> {
         })
     }));
     requests
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_metadata::{Record, record};
+
+    use super::*;
+
+    #[test]
+    fn outdated_image_does_not_make_the_current_incarnation_stale() {
+        let mut incarnations = BTreeMap::new();
+        let known_epochs = [5, 3, 7].map(|broker_epoch| {
+            let registration = record::RegisterBroker { broker_id: 1, broker_epoch, ..Default::default() };
+            let mut image = Image::default();
+            image.apply(Offset(0), LeaderEpoch(1), &[Record::RegisterBroker(registration)]);
+            let broker = image.broker(BrokerId(1)).expect("the broker should be registered");
+            known_incarnation(&mut incarnations, broker, image.offset()).map(|known| known.0.epoch)
+        });
+        assert_eq!(known_epochs, [Some(5), None, Some(5)]);
+    }
 }
