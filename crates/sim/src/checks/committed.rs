@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_metadata::image::Group;
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::{Image, Record, entry};
 use chronik_metadata_log::MetadataLog;
@@ -65,6 +66,22 @@ impl CommittedLog {
 
     pub fn image(&self, offset: Offset) -> Option<&Image> {
         self.0.get(&offset)
+    }
+
+    /// Returns how often a group was deleted up to and including `offset`.
+    pub fn group_deletions(&self, group_id: &str, offset: Offset) -> usize {
+        let exists = self.0.range(..=offset).map(|(_, image)| image.group(group_id).is_some());
+        exists.clone().zip(exists.skip(1)).filter(|(before, after)| *before && !after).count()
+    }
+
+    /// Returns the last offset at which a group had the member `member_id`.
+    pub fn last_offset_with_member(&self, group_id: &str, member_id: &str) -> Option<Offset> {
+        let has_member = |group: &Group| {
+            let classic = group.generation.iter().flat_map(|group| &group.members).map(|member| &member.member_id);
+            let consumers = group.consumer.iter().flat_map(|group| group.members()).map(|member| &member.member_id);
+            classic.chain(consumers).any(|id| id == member_id)
+        };
+        self.0.values().rfind(|image| image.group(group_id).is_some_and(has_member)).map(Image::offset)
     }
 
     /// Appends the next committed metadata log entry. Returns a violation if it changes the voter set unsafely, or if

@@ -11,17 +11,26 @@ const NO_OFFSET: i64 = -1;
 /// The session timeout of group members, in milliseconds.
 pub const SESSION_TIMEOUT_MS: u64 = 2_000;
 
+/// A generation or member epoch, ordered across deletions of the group. As in Kafka, a group without members and
+/// offsets is deleted, and its next member starts the numbering again.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Generation {
+    /// How often the group had been deleted before this generation.
+    pub deletions: usize,
+    pub number: i32,
+}
+
 /// The assignments and committed offsets of one consumer group. All times are in simulated milliseconds.
 #[derive(Default)]
 pub struct GroupHistory {
     committed: BTreeMap<i32, Register>,
-    assigned: BTreeMap<(i32, i32), String>,
+    assigned: BTreeMap<(Generation, i32), String>,
     owners: BTreeMap<i32, Owner>,
 }
 
 struct Owner {
     member_id: String,
-    generation: i32,
+    generation: Generation,
     /// The time at which the member sent its last successful SyncGroup or Heartbeat request.
     last_heartbeat_ms: u64,
     has_revoked: bool,
@@ -44,14 +53,15 @@ impl GroupHistory {
         &mut self,
         partition: i32,
         member_id: &str,
-        generation: i32,
+        generation: Generation,
         sent_ms: u64,
         now_ms: u64,
     ) -> Result<(), String> {
         let assigned = self.assigned.entry((generation, partition)).or_insert_with(|| member_id.to_owned());
         if assigned != member_id {
             return Err(format!(
-                "G3: partition {partition} is assigned to both {assigned} and {member_id} in generation {generation}"
+                "G3: partition {partition} is assigned to both {assigned} and {member_id} in generation {}",
+                generation.number
             ));
         }
         let previous = self.owners.get(&partition);

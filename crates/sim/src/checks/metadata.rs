@@ -9,6 +9,7 @@ use chronik_metadata_log::MetadataLog;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
 
 use super::committed::{CommittedLog, Entry, read_entries};
+use super::groups::Generation;
 
 /// A metadata write that was acknowledged to a client. Each variant identifies a partition count, config value or
 /// committed offset, which the workloads only ever increase.
@@ -176,6 +177,16 @@ impl MetadataChecker {
         cluster.committed.check_coordinator(broker_id, group_id, request_offset)
     }
 
+    /// Returns the generation that a member knows as `number`. The member identifies it, because a response can arrive
+    /// after the group was deleted. The simulation must have only one cluster.
+    pub fn generation(&self, group_id: &str, member_id: &str, number: i32) -> Generation {
+        let deletions = self.clusters.values().next().map_or(0, |ClusterHistory { committed, .. }| {
+            let offset = committed.last_offset_with_member(group_id, member_id).unwrap_or(committed.end());
+            committed.group_deletions(group_id, offset)
+        });
+        Generation { deletions, number }
+    }
+
     /// Records the metadata image that `node` currently publishes, and returns any invariant violations that it
     /// reveals. `incarnation` distinguishes the node's runs across restarts.
     pub fn observe(&mut self, node: &str, incarnation: u64, image: &Arc<Image>) -> Vec<String> {
@@ -290,9 +301,11 @@ impl ClusterHistory {
             self.check_topic(topic, offset, &mut violations);
         }
         match self.newest.clone() {
-            Some(newest) if newest.offset() >= offset => violations.extend(check_monotonic(image, &newest)),
+            Some(newest) if newest.offset() >= offset => {
+                violations.extend(check_monotonic(image, &newest, &self.committed))
+            }
             newest => {
-                violations.extend(newest.iter().flat_map(|newest| check_monotonic(newest, image)));
+                violations.extend(newest.iter().flat_map(|newest| check_monotonic(newest, image, &self.committed)));
                 self.newest = Some(image.clone());
             }
         }
@@ -349,7 +362,7 @@ fn check_acked_write(write: &AckedWrite, value: i64, image: &Image) -> Option<St
 
 /// Returns a violation for each epoch, ID, offset or count that is lower in `later` than in `earlier`. Both images must
 /// come from the same cluster.
-fn check_monotonic(earlier: &Image, later: &Image) -> Vec<String> {
+fn check_monotonic(earlier: &Image, later: &Image, committed: &CommittedLog) -> Vec<String> {
     let mut violations = Vec::new();
     let mut check = |id: &str, what: &dyn Fn() -> String, before: i64, after: i64| {
         if after < before {
@@ -377,7 +390,11 @@ fn check_monotonic(earlier: &Image, later: &Image) -> Vec<String> {
     }
     for (group_id, group) in earlier.groups() {
         let generations = (&group.generation, later.group(group_id).map(|group| &group.generation));
-        if let (Some(before), Some(Some(after))) = generations {
+        let deletions = |image: &Image| committed.group_deletions(group_id, image.offset());
+        if let (Some(before), Some(Some(after))) = generations
+            && after.generation < before.generation
+            && deletions(earlier) == deletions(later)
+        {
             let before = before.generation.into();
             let after = after.generation.into();
             check("M8", &|| format!("the generation of group {group_id}"), before, after);

@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use chronik_metadata::error::RegisterBrokerError;
 use chronik_metadata::record::{
-    BrokerList, ClusterCreated, Config, ControllerElected, FeatureLevel, Id, OffsetCommit, PartitionChange,
-    PartitionOffset, PartitionRecord, ProducerIds, QuorumMember, Record, RegisterBroker, RemoveTopic, TopicOffsets,
-    TopicRecord,
+    BrokerList, ClusterCreated, Config, ControllerElected, FeatureLevel, GroupMember, GroupRecord, Id, OffsetCommit,
+    PartitionChange, PartitionOffset, PartitionRecord, ProducerIds, QuorumMember, Record, RegisterBroker, RemoveGroup,
+    RemoveTopic, TopicOffsets, TopicRecord,
 };
 use chronik_metadata::request::{HeartbeatResponse, RegisteredBroker};
 use chronik_metadata::{Image, Response};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
 
 use super::committed::Entry;
-use super::groups::{GroupHistory, check_stale_commit};
+use super::groups::{Generation, GroupHistory, check_stale_commit};
 use super::metadata::{AckedWrite, MetadataChecker};
 use super::processes::{check_stale_response, stale_heartbeat_violation};
 use super::records::{RecordChecker, RecordId};
@@ -93,6 +93,22 @@ fn commit(offset: i64) -> Record {
     let offset = PartitionOffset { offset, ..PartitionOffset::default() };
     let topics = vec![TopicOffsets { topic_id: id(1), partitions: vec![offset] }];
     Record::OffsetCommit(OffsetCommit { group_id: "g".into(), topics, owner: String::new() })
+}
+
+fn generation(number: i32) -> Generation {
+    Generation { deletions: 0, number }
+}
+
+/// Returns a log in which the group `g` has the member `one` in generation 1, is empty in generation 2, is deleted if
+/// `is_deleted`, and then has the member `two` in generation 1.
+fn log_with_repeated_generation(is_deleted: bool) -> Vec<(i32, Vec<Record>)> {
+    let group = |generation, member_id: Option<&str>| {
+        let members = Vec::from_iter(member_id.map(|id| GroupMember { member_id: id.into(), ..Default::default() }));
+        vec![Record::Group(GroupRecord { group_id: "g".into(), generation, members, ..Default::default() })]
+    };
+    let deletion = Vec::from_iter(is_deleted.then(|| Record::RemoveGroup(RemoveGroup { group_id: "g".into() })));
+    let entries = [group(1, Some("one")), group(2, None), deletion, group(1, Some("two"))];
+    log().into_iter().take(1).chain(entries.map(|records| (1, records))).collect()
 }
 
 /// Returns the image after each entry of `log`.
@@ -253,7 +269,7 @@ fn check_group(inject: impl Fn(&mut GroupHistory) -> Result<(), String>) -> Vec<
     let mut group = GroupHistory::default();
     group.committed(0).begin_write(5);
     group.committed(0).confirm_write(5);
-    group.record_assignment(0, "one", 1, 100, 110).expect("the partition should have no owner yet");
+    group.record_assignment(0, "one", generation(1), 100, 110).expect("the partition should have no owner yet");
     group.record_heartbeat("one", 500);
     inject(&mut group).err().into_iter().collect()
 }
@@ -297,8 +313,8 @@ fn injected_violations() -> Vec<(&'static str, Vec<String>)> {
         ("G1", check_appended(vec![vec![commit(4)]])),
         ("G1", check_group(|group| group.committed(0).check_read(5, 4))),
         ("G2", check_group(|_| check_stale_commit(1, 0))),
-        ("G3", check_group(|group| group.record_assignment(0, "two", 1, 5_000, 5_010))),
-        ("G3", check_group(|group| group.record_assignment(0, "two", 2, 2_400, 2_499))),
+        ("G3", check_group(|group| group.record_assignment(0, "two", generation(1), 5_000, 5_010))),
+        ("G3", check_group(|group| group.record_assignment(0, "two", generation(2), 2_400, 2_499))),
         ("G4", check_group_request(2, 1)),
         ("D1", check_records(|records| records.record_ack(record_id(2), (0, 2)), &good)),
         ("D2", check_records(|records| records.record_read((0, 0), record_id(9)), &good)),
@@ -324,6 +340,28 @@ fn follower_with_a_full_disk_may_lack_only_expired_records() {
 }
 
 #[test]
+fn generations_start_again_only_after_the_group_is_deleted() {
+    for is_deleted in [false, true] {
+        let log = log_with_repeated_generation(is_deleted);
+        let mut checker = checker_with_log(&log);
+        let mut group = GroupHistory::default();
+        let mut assign = |id, now_ms| group.record_assignment(0, id, checker.generation("g", id, 1), now_ms, now_ms);
+        assert_eq!(assign("one", 100), Ok(()));
+        assert_eq!(assign("two", 5_000).is_ok(), is_deleted);
+        assert_eq!(assign("one", 5_001), Ok(()), "a delayed response belongs to the earlier generation");
+
+        assert_eq!(checker.observe(NODE, 1, &images(&log)[4]), [""; 0]);
+        assert_eq!(checker.observe(OTHER, 1, &images(&log)[2]).is_empty(), is_deleted);
+    }
+}
+
+#[test]
+fn deletion_of_a_group_does_not_end_a_live_ownership() {
+    let recreated = Generation { deletions: 1, number: 1 };
+    assert_eq!(check_group(|group| group.record_assignment(0, "two", recreated, 600, 610)).len(), 1);
+}
+
+#[test]
 fn valid_histories_have_no_violations() {
     assert_eq!(check_images(&images(&log()), &images(&log())), [""; 0]);
     assert_eq!(check_records(|records| records.record_ack(record_id(1), (0, 1)), &[(0, 0), (1, 1)]), [""; 0]);
@@ -341,13 +379,13 @@ fn valid_histories_have_no_violations() {
     assert_eq!(check_old_broker(1), [""; 0]);
     assert_eq!(check_group_request(1, 1), [""; 0]);
     assert_eq!(
-        check_group(|group| group.record_assignment(0, "two", 2, 2_400, 2_500)),
+        check_group(|group| group.record_assignment(0, "two", generation(2), 2_400, 2_500)),
         [""; 0],
         "the previous owner's session has expired"
     );
     let revoked = |group: &mut GroupHistory| {
         group.record_revocation("one");
-        group.record_assignment(0, "two", 2, 600, 610)
+        group.record_assignment(0, "two", generation(2), 600, 610)
     };
     assert_eq!(check_group(revoked), [""; 0]);
 }

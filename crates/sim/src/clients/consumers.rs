@@ -110,7 +110,8 @@ impl Consumer {
         for partition in topic.partitions {
             self.owned.entry(partition).or_insert_with(|| {
                 run.trace.note(format_args!("{} owns partition {partition} in epoch {}", self.id, self.epoch));
-                run.report(group.record_assignment(partition, &self.id, self.epoch, sent_ms, elapsed_ms()));
+                let generation = run.checker.lock().generation(GROUP, &self.id, self.epoch);
+                run.report(group.record_assignment(partition, &self.id, generation, sent_ms, elapsed_ms()));
                 None
             });
         }

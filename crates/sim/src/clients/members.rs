@@ -133,6 +133,7 @@ impl Member {
         let id = self.id.clone();
         let generation = self.generation;
         self.run.trace.note(format_args!("{id} owns {owned:?} in generation {generation}"));
+        let generation = self.run.checker.lock().generation(GROUP, &id, generation);
         let mut history = self.run.history.lock();
         for partition in &owned {
             self.run.report(history.group(GROUP).record_assignment(*partition, &id, generation, sent_ms, elapsed_ms()));
