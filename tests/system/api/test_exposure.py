@@ -144,7 +144,8 @@ def test_stalled_tail_is_disconnected_and_does_not_delay_another(start_cluster):
             assert [record["offset"] for record in reader.next("records")["records"]] == [f"{offset}"]
         assert not can_open_stream(api) and resident_mib(cluster[1].pid) - before < 200
         wait_until("the stalled stream is closed", lambda: can_open_stream(api), interval_s=0.25)
-        assert cluster[1].limit_hits("http_progress") == 1
+        # The node releases the stream before it counts the timeout.
+        assert wait_until("the timeout is counted", lambda: cluster[1].limit_hits("http_progress")) == 1
         api.produce("fast", {"value": "last"})
         assert reader.next("records")["records"][0]["value"]["data"] == "last"
         idle[0].next("heartbeat")

@@ -1,5 +1,6 @@
 """Tests the chart without authentication. `guides/test_kubernetes.py` tests a secured cluster."""
 
+import contextlib
 import json
 from collections.abc import Iterator
 
@@ -89,7 +90,18 @@ def test_update_stops_at_a_pod_that_does_not_start_and_can_be_rolled_back(kubern
         old.write_files(volume)
     assert "num.partitions" not in (old.volumes["config"] / "server.properties").read_text()
     assert "single" in before["chronik-2"].pre_stop.stdout + before["chronik-2"].pre_stop.stderr
-    terminal.run(f"helm rollback chronik; kubectl delete pod chronik-2 --wait=false --ignore-not-found; {WAIT}")
+    failed = kubernetes.running()["chronik-2"]
+    terminal.run("helm rollback chronik")
+
+    def is_rollback_observed() -> bool:
+        stateful_set = kubernetes.get("statefulsets/chronik", "apps")
+        return stateful_set["status"]["observedGeneration"] == stateful_set["metadata"]["generation"]
+
+    wait_until("Kubernetes would create the pod from the restored template", is_rollback_observed)
+    # Kubernetes may have replaced the pod already, and the replacement must not be deleted.
+    with contextlib.suppress(FileNotFoundError, FileExistsError):
+        kubernetes.request("DELETE", failed.path, {"preconditions": {"uid": failed.metadata["uid"]}})
+    terminal.run(WAIT)
     terminal.wait_for(f"{CLI} cluster status")
     assert before["chronik-0"].is_alive() and before["chronik-1"].is_alive()
 
