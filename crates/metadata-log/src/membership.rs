@@ -381,7 +381,8 @@ fn decide_for_any_role(
 
 /// Encodes a request to join the quorum, for sending to the controller on another node.
 pub fn encode_join(request: JoinQuorum) -> Bytes {
-    ForwardedRequest::Submit { epoch: None, request: Request::JoinQuorum(request), arrival: None }.encode()
+    ForwardedRequest::Submit { epoch: None, request: Request::JoinQuorum(request), arrival: None, observer: None }
+        .encode()
 }
 
 /// Decodes the controller's response to [`encode_join`]. Returns `None` if the response is malformed or of the wrong

@@ -9,6 +9,7 @@ use chronik_protocol::types::{LeaderEpoch, Offset};
 use raft::eraftpb::{self, ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType, MessageType};
 use raft::{Config, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
 
+use crate::deferral::{Deferral, MAX_INFLIGHT_MESSAGES};
 use crate::elections::{ElectionCause, ElectionTracker};
 use crate::fault_injection::{self, Fault, is_injected};
 use crate::message::{self, MessageError};
@@ -132,6 +133,7 @@ pub struct Engine {
     previous_leader: MemberId,
     election_tracker: ElectionTracker,
     lost_entries: LostEntriesDetector,
+    deferral: Deferral,
 }
 
 impl Engine {
@@ -150,7 +152,7 @@ impl Engine {
             heartbeat_tick: options.heartbeat_ticks,
             applied: index(restored.applied),
             max_size_per_msg: 1 << 20,
-            max_inflight_msgs: 64,
+            max_inflight_msgs: MAX_INFLIGHT_MESSAGES,
             check_quorum: true,
             pre_vote: true,
             read_only_option: ReadOnlyOption::Safe,
@@ -179,6 +181,7 @@ impl Engine {
             previous_leader: raft::INVALID_ID,
             election_tracker: ElectionTracker::default(),
             lost_entries: LostEntriesDetector::default(),
+            deferral: Deferral::default(),
         };
         engine.after_step();
         engine
@@ -190,6 +193,7 @@ impl Engine {
         self.ticks += 1;
         if !self.is_installing_snapshot() {
             self.node.tick();
+            self.deferral.on_tick(&self.node.raft);
             self.after_step();
         }
     }
@@ -226,6 +230,9 @@ impl Engine {
             let raft = &self.node.raft;
             validation::check(&message, raft, &self.options)?;
             if self.lost_entries.check(&message, raft, self.ticks)? && validation::is_expected(&message, raft) {
+                if message.get_msg_type() == MessageType::MsgReadIndex {
+                    self.expedite(message.from);
+                }
                 let _ = self.node.step(message);
                 self.after_step();
             }
@@ -261,6 +268,37 @@ impl Engine {
         base_offset: Offset,
         values: &[Bytes],
     ) -> Result<(), ProposalRejected> {
+        self.append(epoch, base_offset, values, false)
+    }
+
+    /// Appends entries like [`Engine::propose`], but may defer sending them to an observer until the next heartbeat,
+    /// the next other entry, or a call to [`Engine::expedite`].
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of [`Engine::propose`].
+    pub fn propose_deferrable(
+        &mut self,
+        epoch: LeaderEpoch,
+        base_offset: Offset,
+        values: &[Bytes],
+    ) -> Result<(), ProposalRejected> {
+        self.append(epoch, base_offset, values, true)
+    }
+
+    /// Sends `member` its deferred entries, and defers none for the next few heartbeats. Has no effect unless this node
+    /// is the leader and `member` is an observer. A ReadIndex request expedites its sender automatically.
+    pub fn expedite(&mut self, member: MemberId) {
+        self.deferral.expedite(&self.node.raft, member);
+    }
+
+    fn append(
+        &mut self,
+        epoch: LeaderEpoch,
+        base_offset: Offset,
+        values: &[Bytes],
+        is_deferrable: bool,
+    ) -> Result<(), ProposalRejected> {
         if is_injected(Fault::ConcurrentMembershipChanges) {
             self.node.raft.pending_conf_index = 0;
         }
@@ -278,6 +316,7 @@ impl Engine {
         if changes > 1 || (changes == 1 && raft.has_pending_conf()) {
             return Err(ProposalRejected::ChangeInProgress);
         }
+        self.deferral.on_append(raft.term, raft.raft_log.last_index(), is_deferrable && changes == 0);
         const PROPOSAL_ACCEPTED: &str = "raft-rs must accept the proposal, because this node is the leader, no leadership transfer is in \
              progress and no size limit is set";
         if changes == 0 {
@@ -428,6 +467,7 @@ impl Engine {
     /// Returns the messages, writes, committed entries and read results produced since the previous call.
     pub fn effects(&mut self) -> Effects {
         let mut effects = Effects::default();
+        self.deferral.update(&mut self.node.raft);
         while self.node.has_ready() {
             let mut ready = self.node.ready();
             effects.messages.extend(ready.take_messages().into_iter().map(message::encode));

@@ -53,6 +53,7 @@
 //! assert!(engine.leadership().is_active_leader);
 //! ```
 
+mod deferral;
 mod elections;
 mod engine;
 pub mod fault_injection;

@@ -44,6 +44,9 @@ pub(crate) enum ForwardedRequest {
         /// See [`ControllerHandle::for_client`].
         #[serde(skip_serializing_if = "Option::is_none")]
         arrival: Option<Arrival>,
+        /// The sender, unless it is a voter. See [`MetadataLog::expedite`].
+        #[serde(skip_serializing_if = "Option::is_none")]
+        observer: Option<BrokerId>,
     },
     Heartbeat(BrokerHeartbeat),
     /// A query for the quorum members' progress. See [`ControllerHandle::members`].
@@ -117,8 +120,12 @@ impl ControllerHandle {
             // Only winning an election makes a node the controller, so an `Activate` request from another node is
             // rejected.
             ForwardedRequest::Submit { request: Request::Activate(_), .. } => None,
-            ForwardedRequest::Submit { epoch, request, arrival } => {
+            ForwardedRequest::Submit { epoch, request, arrival, observer } => {
                 let queued = self.send(request, RequestOrigin::Remote { epoch }, arrival, None);
+                // The observer then flushes the request's entry at the same time as the voters.
+                if let Some(observer) = observer {
+                    log.expedite(observer);
+                }
                 Some(Box::pin(async move {
                     let result: Result<Response, SubmitError> = queued.await.map_err(|error| match error {
                         // This node's own metadata log has failed, so the sender must retry with the next
@@ -126,6 +133,10 @@ impl ControllerHandle {
                         SubmitError::Failed { .. } if log.has_failed() => SubmitError::NotController,
                         error => error,
                     });
+                    // A slow request can outlast the effect of the first call.
+                    if let Some(observer) = observer {
+                        log.expedite(observer);
+                    }
                     encode(&ForwardedResponse { offset: log.image().offset(), result })
                 }))
             }

@@ -29,6 +29,7 @@ use chronik_metadata::timeline::Timeline;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_storage::LogReader;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
@@ -41,6 +42,9 @@ use crate::log::{BarrierError, MetadataLog, ProposeError};
 /// The maximum time that an administrative request waits for an active controller. It is several times the duration of
 /// an election.
 const CONTROLLER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum time for which a quorum status query is retried. It covers a leadership transfer or an ordinary
+/// election, but is short because tools rely on the error to diagnose an outage.
+const STATUS_WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay between attempts to reach the controller. Polling is needed because a failed controller is not reported
 /// until it times out.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -241,6 +245,9 @@ pub struct ControllerHandle {
     status_queries: Arc<Semaphore>,
     barriers: Barriers,
     log: Arc<dyn MetadataLog>,
+    /// The time of the first heartbeat or status query since a controller last responded. The Raft state cannot replace
+    /// this, because an observer never forgets a failed leader.
+    unanswered_since: Arc<Mutex<Option<Instant>>>,
     /// The arrival of the client request on whose behalf this handle submits requests, if any.
     arrival: Option<Arrival>,
 }
@@ -253,7 +260,16 @@ impl ControllerHandle {
         log: Arc<dyn MetadataLog>,
     ) -> Self {
         let [admin_bytes, status_queries] = [MAX_ADMIN_BYTES, MAX_STATUS_QUERIES].map(Semaphore::new).map(Arc::new);
-        ControllerHandle { queues: Arc::new(queues), urgent, admin_bytes, status_queries, barriers, log, arrival: None }
+        ControllerHandle {
+            queues: Arc::new(queues),
+            urgent,
+            admin_bytes,
+            status_queries,
+            barriers,
+            log,
+            unanswered_since: Arc::default(),
+            arrival: None,
+        }
     }
 
     /// Returns a handle for a client's administrative request. The controller rejects what the handle submits with
@@ -265,12 +281,22 @@ impl ControllerHandle {
     /// Returns the replication status of each quorum member from the active controller. The list is empty on a
     /// standalone node.
     ///
+    /// During a change of controller, the query is retried for up to 2 seconds. It is not retried if this node has
+    /// failed to reach a controller for longer than that.
+    ///
     /// # Errors
     ///
     /// Returns [`SubmitError`] if the queue is full, the node is shutting down, or no active controller responds.
     pub async fn members(&self) -> Result<Vec<MemberState>, SubmitError> {
-        let _permit = self.status_queries.acquire().await;
-        self.send_urgent(|reply| UrgentMessage::Members { reply, is_forwarded: false }).await
+        let waiting_since = self.unanswered_since.lock().unwrap_or_else(Instant::now);
+        let attempt = || async move {
+            let _permit = self.status_queries.acquire().await;
+            let members = self.send_tracked(|reply| UrgentMessage::Members { reply, is_forwarded: false }).await?;
+            // The controller may have resigned since it responded.
+            self.controller().map(|_| members).ok_or(SubmitError::NotController)
+        };
+        // A query changes nothing, so it is also retried if its outcome is unknown.
+        retry_until(waiting_since + STATUS_WAIT_TIMEOUT, SubmitError::is_retriable, attempt).await
     }
 
     /// Enqueues a request at the time of the call, behind all earlier requests of its [`Lane`]. The future resolves
@@ -311,18 +337,16 @@ impl ControllerHandle {
         let bytes = crate::msgpack::encoded_len(&request, MAX_ADMIN_BYTES).filter(|_| !request.has_too_many_changes());
         let bytes = bytes.ok_or(SubmitError::TooLarge)?.max(MIN_ADMIN_BYTES) as u32;
         let timeout = if request.is_administrative() { CONTROLLER_WAIT_TIMEOUT } else { Duration::ZERO };
-        let deadline = Instant::now() + timeout;
-        loop {
+        let request = &request;
+        let attempt = || async move {
             // A request must not run long after its client has timed out and retried it on another node.
             let acquire = Arc::clone(&self.admin_bytes).acquire_many_owned(bytes);
             let permit =
                 tokio::time::timeout(CONTROLLER_WAIT_TIMEOUT, acquire).await.map_err(|_| SubmitError::Busy)?.ok();
-            match self.send(request.clone(), RequestOrigin::Local, self.arrival, permit).await {
-                // Retrying is safe because the request was definitely not committed.
-                Err(SubmitError::NotController) if Instant::now() < deadline => sleep(RETRY_BACKOFF).await,
-                response => return response,
-            }
-        }
+            self.send(request.clone(), RequestOrigin::Local, self.arrival, permit).await
+        };
+        // Retrying is safe because the request was definitely not committed.
+        retry_until(Instant::now() + timeout, |error| *error == SubmitError::NotController, attempt).await
     }
 
     /// Sends a [`BrokerHeartbeat`] to the active controller. The response does not wait for a commit, except while the
@@ -333,7 +357,7 @@ impl ControllerHandle {
     /// Returns [`SubmitError`] if the queue is full, the node is shutting down, or no active controller responds. The
     /// inner error means that the controller rejected the heartbeat.
     pub async fn heartbeat(&self, heartbeat: BrokerHeartbeat) -> HeartbeatResult {
-        self.send_urgent(|reply| UrgentMessage::Heartbeat { heartbeat, reply, is_forwarded: false }).await
+        self.send_tracked(|reply| UrgentMessage::Heartbeat { heartbeat, reply, is_forwarded: false }).await
     }
 
     /// Reports this node's clock to the active controller, and returns the cluster's time if this node should adopt it.
@@ -343,6 +367,16 @@ impl ControllerHandle {
     /// Returns [`SubmitError`] if the queue is full, the node is shutting down, or no active controller responds.
     pub async fn exchange_time(&self, report: ClockReport) -> Result<Option<ClusterTime>, SubmitError> {
         self.send_urgent(|reply| UrgentMessage::Time { report, reply, is_forwarded: false }).await
+    }
+
+    /// Sends a message like [`ControllerHandle::send_urgent`], and records whether a controller responded.
+    async fn send_tracked<T>(
+        &self,
+        message: impl FnOnce(oneshot::Sender<Result<T, SubmitError>>) -> UrgentMessage,
+    ) -> Result<T, SubmitError> {
+        // The time is recorded first, because the caller may cancel a message that gets no response.
+        self.unanswered_since.lock().get_or_insert_with(Instant::now);
+        self.send_urgent(message).await.inspect(|_| *self.unanswered_since.lock() = None)
     }
 
     /// Sends the message that `message` builds around a reply channel, and waits for the reply.
@@ -444,6 +478,20 @@ impl ControllerHandle {
         // An error is ignored because it means that the controller task has already stopped.
         let _ = self.urgent.send(UrgentMessage::Shutdown).await;
         self.urgent.closed().await;
+    }
+}
+
+/// Repeats `attempt` while it fails before `deadline` with an error that `should_retry` accepts.
+async fn retry_until<T, F: Future<Output = Result<T, SubmitError>>>(
+    deadline: Instant,
+    should_retry: fn(&SubmitError) -> bool,
+    attempt: impl Fn() -> F,
+) -> Result<T, SubmitError> {
+    loop {
+        match attempt().await {
+            Err(error) if should_retry(&error) && Instant::now() < deadline => sleep(RETRY_BACKOFF).await,
+            response => return response,
+        }
     }
 }
 

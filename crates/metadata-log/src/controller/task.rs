@@ -135,7 +135,8 @@ impl ControllerLoop {
                         return StateExit::Stopping;
                     };
                     let started_ms = self.env.clock.monotonic_ms();
-                    let forwarded = ForwardedRequest::Submit { epoch: Some(leader.epoch), request, arrival };
+                    let observer = self.observer_id();
+                    let forwarded = ForwardedRequest::Submit { epoch: Some(leader.epoch), request, arrival, observer };
                     self.forward_request(leader, forwarded, reply, origin != RequestOrigin::Local, permit);
                     self.busy_ms += self.env.clock.monotonic_ms() - started_ms;
                     self.yield_if_busy().await;
@@ -178,6 +179,13 @@ impl ControllerLoop {
             // A send error is ignored because the caller may have stopped waiting.
             let _ = reply.send(result);
         }));
+    }
+
+    /// Returns this node's ID unless it is a voter.
+    fn observer_id(&self) -> Option<BrokerId> {
+        let node_id = self.activate.node_id;
+        let is_voter = self.log.image().voters().any(|voter| voter.node_id() == node_id);
+        (!is_voter).then_some(node_id)
     }
 
     /// Returns the active controller's node ID if the controller is on another node.

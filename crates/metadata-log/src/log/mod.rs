@@ -174,6 +174,10 @@ pub trait MetadataLog: Send + Sync + 'static {
     /// Returns the offset up to which the image was confirmed.
     fn read_barrier(&self) -> BoxFuture<'static, Result<Offset, BarrierError>>;
 
+    /// Reports to the leader's log that `node` waits for its image to advance. If `node` is an observer, offset commits
+    /// are not deferred for it for a short time (`docs/decisions/quorum.md`).
+    fn expedite(&self, node: BrokerId);
+
     /// Returns the latest committed metadata image without locking or waiting.
     fn image(&self) -> Arc<Image>;
 

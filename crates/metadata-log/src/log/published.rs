@@ -1,5 +1,6 @@
 //! The state that the metadata log task publishes to its readers, and the handle through which they use it.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -13,7 +14,7 @@ use chronik_protocol::types::{BrokerId, Offset};
 use chronik_raft::MemberId;
 use chronik_storage::LogReader;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use crate::log::local::{LogCommand, LogLocation};
 use crate::log::{
@@ -39,6 +40,10 @@ pub(crate) struct PublishedState {
     timeline: Mutex<Arc<Timeline>>,
     /// See [`crate::MetadataLog::election_reason`].
     pub election_reason: Mutex<String>,
+    /// The members that the log task has yet to expedite. They bypass its queue, so that they displace no proposal.
+    pub waiting_members: Mutex<BTreeSet<MemberId>>,
+    /// Wakes the log task when a member is added to `waiting_members`.
+    pub member_waits: Notify,
     failed: AtomicBool,
     lost_log_end: OnceLock<Offset>,
     /// The lowest number of free bytes seen when a write failed on a full disk, or `u64::MAX` if no write has.
@@ -72,6 +77,8 @@ impl PublishedState {
             fingerprint: ArcSwapOption::empty(),
             timeline: Mutex::new(Arc::new(timeline)),
             election_reason: Mutex::default(),
+            waiting_members: Mutex::default(),
+            member_waits: Notify::new(),
             failed: AtomicBool::new(false),
             lost_log_end: OnceLock::new(),
             disk_full_free_bytes: AtomicU64::new(u64::MAX),
@@ -235,6 +242,14 @@ impl MetadataLog for LocalLog {
 
     fn read_barrier(&self) -> BoxFuture<'static, Result<Offset, BarrierError>> {
         self.request(LogCommand::Read, Err(BarrierError::NoController))
+    }
+
+    fn expedite(&self, node: BrokerId) {
+        let image = self.published.image();
+        for member in image.quorum().filter(|member| member.node_id() == node) {
+            self.published.waiting_members.lock().insert(member.member_id);
+            self.published.member_waits.notify_one();
+        }
     }
 
     fn image(&self) -> Arc<Image> {

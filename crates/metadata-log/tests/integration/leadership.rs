@@ -59,6 +59,8 @@ impl MetadataLog for MockLog {
         Box::pin(async move { Ok(offset) })
     }
 
+    fn expedite(&self, _node: BrokerId) {}
+
     fn image(&self) -> Arc<Image> {
         self.images.borrow().clone()
     }

@@ -497,10 +497,10 @@ impl Simulation {
         let engine = node.engine.as_mut().expect("the leader is running");
         let epoch = engine.leadership().epoch;
         let mut end = node.state.offset + 1;
-        if let Err(ProposalRejected::Stale(log_end)) = engine.propose(epoch, end, values) {
+        let propose = if values.len() == 1 { Engine::propose } else { Engine::propose_deferrable };
+        if let Err(ProposalRejected::Stale(log_end)) = propose(engine, epoch, end, values) {
             // The log has uncommitted entries, so the proposal must start after them.
-            engine
-                .propose(epoch, log_end, values)
+            propose(engine, epoch, log_end, values)
                 .map_err(|e| format!("a proposal at the log end offset was rejected: {e}"))?;
             end = log_end;
         }

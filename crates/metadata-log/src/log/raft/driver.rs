@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use chronik_env::task::{Pool, blocking, blocking_on};
 use chronik_metadata::record::QuorumMember;
-use chronik_metadata::{Image, snapshot, timeline};
+use chronik_metadata::{Image, Record, snapshot, timeline};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_raft::{
     Engine, EngineOptions, LogEntry, MemberId, MessageError, OutgoingMessage, Progress, ProposalRejected,
@@ -190,6 +190,7 @@ impl Driver {
                     continue;
                 }
                 command = inbox.recv() => command,
+                () = self.cx.published.member_waits.notified() => continue,
             };
             let Some(command) = command else { break None };
             let queued = std::iter::from_fn(|| inbox.try_recv().ok()).take(MAX_COMMANDS_PER_ROUND);
@@ -262,7 +263,13 @@ impl Driver {
         }
         let epoch = proposal.epoch;
         let offset = proposal.base_offset();
-        match self.engine.propose(epoch, offset, &values) {
+        let has_only_offsets =
+            proposal.entries.iter().flatten().all(|record| matches!(record, Record::OffsetCommit(_)));
+        let proposed = match has_only_offsets {
+            true => self.engine.propose_deferrable(epoch, offset, &values),
+            false => self.engine.propose(epoch, offset, &values),
+        };
+        match proposed {
             Ok(()) => self.pending_proposals.push_back(PendingProposal { proposal, reply }),
             Err(rejection) => {
                 let error = match rejection {
@@ -353,6 +360,8 @@ impl Driver {
         if self.cx.published.has_failed() {
             return;
         }
+        let waiting = std::mem::take(&mut *self.cx.published.waiting_members.lock());
+        waiting.into_iter().for_each(|member| self.engine.expedite(member));
         let effects = self.engine.effects();
         self.send(effects.messages);
         let is_leader = self.engine.leadership().leader == Some(self.membership.member_id);

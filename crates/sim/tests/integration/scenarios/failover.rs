@@ -3,14 +3,16 @@
 use chronik_env::sim_disk::CrashMode;
 use chronik_metadata::{Image, Partition};
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::messages::ElectLeadersRequest;
+use chronik_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+use chronik_protocol::messages::{DescribeQuorumRequest, ElectLeadersRequest, TopicName};
+use chronik_protocol::types::BrokerId;
 use chronik_sim::Link;
 use chronik_sim::cluster::{name, node_id};
 use chronik_sim::script::Brokers;
 use tokio::time::{Duration, Instant, sleep};
 
 use crate::scenarios::client::Client;
-use crate::scenarios::three_nodes::{create_replicated_topic, run_cluster, until, until_fenced};
+use crate::scenarios::three_nodes::{create_replicated_topic, run_cluster, until, until_fenced, wait_for};
 
 fn partition(image: &Image) -> &Partition {
     &image.topic("t").expect("the topic should exist").partitions()[0]
@@ -172,4 +174,41 @@ fn restarts_do_not_return_leaderships_to_an_unreachable_broker() {
     });
     // Stale DNS entries look the same for this long, so the broker stays ready.
     assert!(!trace.iter().any(|line| line.contains("other brokers cannot connect to this broker")));
+}
+
+/// Returns the leader or the error code that DescribeQuorum reports.
+async fn quorum_leader(client: &mut Client) -> Result<BrokerId, i16> {
+    let log = TopicData::default()
+        .with_topic_name(TopicName("__cluster_metadata".into()))
+        .with_partitions(vec![PartitionData::default()]);
+    let request = DescribeQuorumRequest::default().with_topics(vec![log]).with_include_redundancy(true);
+    let response = client.call(&request, 2).await;
+    let log = &response.topics[0].partitions[0];
+    if log.error_code == 0 { Ok(log.leader_id) } else { Err(log.error_code) }
+}
+
+#[test]
+fn describe_quorum_waits_for_a_change_of_controller_but_not_during_an_outage() {
+    run_cluster(async |brokers, [first, second, survivor]| {
+        let mut client = Client::new(brokers.connect(survivor).await);
+        let transfer =
+            brokers.with_cluster(move |cluster| cluster.controllers()()[first].log().transfer(node_id(second)));
+        let transfer = async { transfer.await.await.expect("the transfer should start") };
+        let poll =
+            async { while quorum_leader(&mut client).await.expect("the request should wait") != node_id(second) {} };
+        tokio::join!(biased; transfer, wait_for(&brokers, "the transfer completes", poll));
+
+        brokers.with_cluster(move |cluster| cluster.kill(second, CrashMode::Process)).await;
+        let elected = quorum_leader(&mut client).await.expect("the request should wait for the election");
+        assert!([first, survivor].map(node_id).contains(&elected));
+
+        let [leader, last] = if elected == node_id(first) { [first, survivor] } else { [survivor, first] };
+        let mut client = Client::new(brokers.connect(last).await);
+        brokers.with_cluster(move |cluster| cluster.kill(leader, CrashMode::Process)).await;
+        for limit_ms in [2_500, 500] {
+            let started = Instant::now();
+            assert_eq!(quorum_leader(&mut client).await, Err(ErrorCode::NotLeaderOrFollower.code()));
+            assert!(started.elapsed().as_millis() < limit_ms, "{:?}", started.elapsed());
+        }
+    });
 }

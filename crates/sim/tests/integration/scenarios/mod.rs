@@ -22,6 +22,7 @@ mod groups;
 mod hangs;
 mod lost_files;
 mod lost_metadata;
+mod observers;
 mod offsets_and_clocks;
 mod peer_fuzzing;
 mod peers;

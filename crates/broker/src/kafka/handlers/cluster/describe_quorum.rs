@@ -27,8 +27,9 @@ define_api! {
 }
 
 async fn handle(cx: &Context<'_>, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+    let members = cx.broker.controller.members().await.ok();
     // The log is described only once, so that a small request cannot produce a huge response.
-    let mut log = Some(describe_metadata_log(cx).await);
+    let mut log = Some(describe_metadata_log(cx, members.as_deref()));
     let topics = request.topics.into_iter().map(|topic| {
         let is_log = [CLUSTER_METADATA, META].contains(&topic.topic_name.as_str());
         let partitions = topic.partitions.into_iter().filter_map(|partition| match partition.partition_index {
@@ -49,28 +50,26 @@ async fn handle(cx: &Context<'_>, request: DescribeQuorumRequest) -> DescribeQuo
     let mut response =
         DescribeQuorumResponse::default().with_error_message(None).with_topics(topics.collect()).with_nodes(nodes);
     if request.include_redundancy
-        && let Some(report) = redundancy(cx).await
+        && let Some(members) = &members
     {
-        response.redundancy = report.to_bytes().into();
+        response.redundancy = redundancy(cx, members).to_bytes().into();
     }
     response
 }
 
-/// Returns the report for `chronik cluster status`, or `None` if no controller responds.
-async fn redundancy(cx: &Context<'_>) -> Option<Redundancy> {
-    let members = cx.broker.controller.members().await.ok()?;
+/// Returns the report for `chronik cluster status`.
+fn redundancy(cx: &Context<'_>, members: &[MemberState]) -> Redundancy {
     let image = cx.broker.controller.image();
-    Some(Redundancy {
+    Redundancy {
         racks: image.rack_losses(),
         withheld: members.iter().find_map(|member| member.withheld).unwrap_or_default(),
         partitions_awaiting_replicas: image.partitions_awaiting_replicas(),
-    })
+    }
 }
 
-/// Describes the metadata log partition. Replica progress comes from the quorum leader.
-async fn describe_metadata_log(cx: &Context<'_>) -> PartitionData {
+/// Describes the metadata log partition. `members` is the active controller's report, or `None` if none responded.
+fn describe_metadata_log(cx: &Context<'_>, members: Option<&[MemberState]>) -> PartitionData {
     let controller = &cx.broker.controller;
-    let members = controller.members().await;
     let image = controller.image();
     let leader_id = controller.controller().unwrap_or(BrokerId::NONE);
     let partition = PartitionData::default()
@@ -78,13 +77,12 @@ async fn describe_metadata_log(cx: &Context<'_>) -> PartitionData {
         .with_error_message(None)
         .with_leader_id(leader_id)
         .with_leader_epoch(controller.log().leader().epoch.0);
-    let members = match members {
-        Ok(members) => members,
-        Err(_) => return partition.with_error_code(ErrorCode::NotLeaderOrFollower.code()).with_high_watermark(-1),
+    let Some(members) = members else {
+        return partition.with_error_code(ErrorCode::NotLeaderOrFollower.code()).with_high_watermark(-1);
     };
     // A single-member quorum has no followers, so any follower progress that the leader still reports is stale and is
     // ignored.
-    let members = if image.quorum().count() > 1 { members } else { Vec::new() };
+    let members = if image.quorum().count() > 1 { members } else { &[] };
     let ends = members.iter().map(|member| member.log_end);
     let log_end = ends.max().unwrap_or(Offset(0)).max(controller.end_offset());
     // All reported timestamps use the leader's clock.
