@@ -9,6 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::client::Client;
+use crate::disk::Disk;
 use crate::process::{ChildGuard, TempDir, ToolError, rss_bytes, run_tool, wait_until};
 use crate::subject::Broker;
 use crate::tools::Tools;
@@ -57,6 +58,8 @@ pub struct NodeSetup {
     keystore: Option<PathBuf>,
     /// The file from which the preloaded library reads the delay of each fsync.
     sync_delay_file: Option<PathBuf>,
+    /// The directory of the cgroup that limits the disk of the broker.
+    cgroup: Option<PathBuf>,
 }
 
 impl NodeSetup {
@@ -67,15 +70,25 @@ impl NodeSetup {
     /// Fails if no port is free, the directory cannot be created, or Kafka's storage tool fails.
     pub fn new(tools: &Tools, broker: Broker, name: &str) -> Result<Self, LaunchError> {
         let ports = free_ports(1).map_err(|source| LaunchError::Ports { broker, source })?;
-        Self::cluster_node(tools, broker, name, 1, ports)
+        Self::cluster_node(tools, broker, name, 1, ports, None)
     }
 
     /// Creates the data directories and picks the ports for a cluster of `count` nodes, with node IDs starting at 1.
+    /// Each node uses one of `disks`. If that is empty, the nodes share the benchmark's directory.
     ///
     /// # Errors Returns the same errors as [`NodeSetup::new`].
-    pub fn cluster(tools: &Tools, broker: Broker, name: &str, count: usize) -> Result<Vec<Self>, LaunchError> {
+    pub fn cluster(
+        tools: &Tools,
+        broker: Broker,
+        name: &str,
+        count: usize,
+        disks: &[Disk],
+    ) -> Result<Vec<Self>, LaunchError> {
         let nodes = free_ports(count).map_err(|source| LaunchError::Ports { broker, source })?;
-        (1..=count).map(|id| Self::cluster_node(tools, broker, &format!("{name}-{id}"), id, nodes.clone())).collect()
+        let node = |id: usize| {
+            Self::cluster_node(tools, broker, &format!("{name}-{id}"), id, nodes.clone(), disks.get(id - 1))
+        };
+        (1..=count).map(node).collect()
     }
 
     fn cluster_node(
@@ -84,9 +97,10 @@ impl NodeSetup {
         name: &str,
         id: usize,
         nodes: Vec<Ports>,
+        disk: Option<&Disk>,
     ) -> Result<Self, LaunchError> {
         let Ports { address, secondary, .. } = nodes[id - 1];
-        let path = tools.root().join("data").join(format!("{broker}-{name}"));
+        let path = disk.map_or(tools.root(), Disk::mount_point).join("data").join(format!("{broker}-{name}"));
         let logs = tools.root().join("logs");
         let file_error = |path: &Path| {
             let path = path.to_owned();
@@ -95,7 +109,9 @@ impl NodeSetup {
         std::fs::create_dir_all(&logs).map_err(file_error(&logs))?;
         let data = TempDir::create(path.clone()).map_err(file_error(&path))?;
         let log = logs.join(format!("{broker}-{name}.log"));
-        let setup = Self { broker, data, address, secondary, id, nodes, log, keystore: None, sync_delay_file: None };
+        let cgroup = disk.and_then(Disk::cgroup).map(Path::to_owned);
+        let setup =
+            Self { broker, data, address, secondary, id, nodes, log, keystore: None, sync_delay_file: None, cgroup };
         if broker == Broker::Kafka {
             let settings = setup.kafka_settings_file();
             std::fs::write(&settings, setup.kafka_settings()).map_err(file_error(&settings))?;
@@ -189,6 +205,10 @@ impl NodeSetup {
     fn command(&self, tools: &Tools) -> Command {
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL", "--"]);
+        if let Some(cgroup) = &self.cgroup {
+            // The broker must start in the cgroup, because a file's writeback is charged to its first writer.
+            command.args(["sh", "-c", r#"echo $$ > "$0/cgroup.procs" && exec "$@""#]).arg(cgroup);
+        }
         if let Some(file) = &self.sync_delay_file {
             command.env("LD_PRELOAD", tools.shim()).env("SYNC_DELAY_FILE", file);
         }

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use crate::bench::{Bench, MeasureError};
 use crate::broker::{BrokerProcess, LaunchError, NodeSetup, START_TIMEOUT, Target};
+use crate::disk::Disk;
 use crate::process::wait_until;
 use crate::subject::Broker;
 use crate::wire::{Connection, WireError};
@@ -45,8 +46,20 @@ impl Cluster {
         count: u8,
         configure: impl FnMut(&mut NodeSetup),
     ) -> Result<Self, MeasureError> {
-        let mut setups = NodeSetup::cluster(&bench.tools, broker, name, count.into())?;
+        let mut setups = NodeSetup::cluster(&bench.tools, broker, name, count.into(), &[])?;
         setups.iter_mut().for_each(configure);
+        Self::start(bench, broker, setups)
+    }
+
+    /// Starts a cluster as [`Cluster::launch`] does, with one node on each of `disks`.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`Cluster::launch`].
+    pub fn launch_on(bench: &Bench, broker: Broker, name: &str, disks: &[Disk]) -> Result<Self, MeasureError> {
+        Self::start(bench, broker, NodeSetup::cluster(&bench.tools, broker, name, disks.len(), disks)?)
+    }
+
+    fn start(bench: &Bench, broker: Broker, setups: Vec<NodeSetup>) -> Result<Self, MeasureError> {
         let nodes = setups.iter().map(|setup| setup.launch(&bench.tools)).collect::<Result<_, _>>()?;
         let cluster = Self { broker, nodes, setups, created_topics: Cell::new(0) };
         cluster.wait_for_all_nodes()?;

@@ -2,13 +2,14 @@
 //! baseline such as Apache Kafka.
 
 use crate::cluster::NODES;
+use crate::disk::OPERATIONS_PER_SECOND;
 use crate::plan::{
     CLOSED_1K, CLOSED_100B, CLUSTER_COMMITS_RAW, CLUSTER_CREATE, CLUSTER_CREATE_FORWARDED, CLUSTER_FAILOVER,
     CLUSTER_METADATA, CLUSTER_TRANSACTIONS, CLUSTER_USED, CLUSTER_WRITE_FAILOVER, COMMITS_RAW, FOOTPRINT_EMPTY,
     FOOTPRINT_KILLED, FOOTPRINT_STOPPED, FOOTPRINT_WRITTEN, IDLE_FAILOVER, LARGE_BATCHES, LATENCY, LOADED_FAILOVER,
     MANY_CREATE, MANY_CREATE_FEW, MANY_METADATA, NODE_COUNTS, PING_PONG, ProducerRow, SLOW_DISK, START_CLEAN,
-    START_EMPTY, START_KILLED, START_TOPICS, SYNC_RATE, Section, TLS_FETCH, TRANSACTIONS, WAITING_FETCH_FEW,
-    WAITING_FETCH_MANY, WIDE_CONSUMER, WINDOW_1K, on_nodes,
+    START_EMPTY, START_KILLED, START_TOPICS, SYNC_RATE, Section, SustainedRow, TLS_FETCH, TRANSACTIONS,
+    WAITING_FETCH_FEW, WAITING_FETCH_MANY, WIDE_CONSUMER, WINDOW_1K, on_nodes,
 };
 use crate::results::{Metric, Results, Row};
 use crate::subject::Subject;
@@ -160,7 +161,8 @@ pub fn goals(section: Section) -> Vec<Goal> {
             Goal::new(CLUSTER_WRITE_FAILOVER, Failover, Absolute, AtMost(2000.0)),
         ]),
         Section::Transactions => transactions(),
-        Section::Clients | Section::Scale | Section::Limits | Section::Topics => Vec::new(),
+        Section::Sustained => sustained(),
+        Section::Clients | Section::Scale | Section::Limits | Section::Topics | Section::OfferedLoad => Vec::new(),
     }
 }
 
@@ -176,6 +178,34 @@ fn java() -> Vec<Goal> {
         (Metric::BrokerCpu, KAFKA, Bound::AtMost(0.5)),
     ];
     bounds.into_iter().flat_map(for_all_rows).collect()
+}
+
+/// Returns the goals for sustained load, which are the same on one node and on three. A saturated disk must not change
+/// an ISR, a leader or the controller.
+fn sustained() -> Vec<Goal> {
+    use Baseline::Absolute;
+    use Bound::{AtLeast, AtMost};
+    let bounds = [
+        (SustainedRow::FULL_SPEED, Metric::Megabytes, KAFKA, AtLeast(0.9)),
+        (SustainedRow::FULL_SPEED, Metric::WriteAmplification, Absolute, AtMost(1.15)),
+        (SustainedRow::PACED, Metric::P99, Absolute, AtMost(100.0)),
+        (SustainedRow::KEYED_PACED, Metric::P50, KAFKA, AtMost(1.0)),
+        (SustainedRow::KEYED_PACED, Metric::P99, KAFKA, AtMost(1.0)),
+        (SustainedRow::KEYED_PACED, Metric::DeviceWrites, Absolute, AtMost(f64::from(OPERATIONS_PER_SECOND / 2))),
+        (SustainedRow::UNLIMITED, Metric::Megabytes, KAFKA, AtLeast(1.0)),
+        (SustainedRow::UNLIMITED, Metric::BrokerCpuPerGb, KAFKA, AtMost(0.5)),
+    ];
+    let mut goals = Vec::new();
+    for nodes in NODE_COUNTS {
+        for (row, metric, baseline, bound) in bounds {
+            goals.push(Goal::new(&SustainedRow { nodes, ..row }.name(), metric, baseline, bound));
+        }
+    }
+    for row in SustainedRow::of(Section::Sustained).into_iter().filter(|row| row.nodes > 1) {
+        let metrics = [Metric::IsrChanges, Metric::LeaderChanges, Metric::ControllerElections];
+        goals.extend(metrics.map(|metric| Goal::new(&row.name(), metric, Absolute, AtMost(0.0))));
+    }
+    goals
 }
 
 /// Returns the goals for transactions. If Chronik fsyncs, it commits at least twice as many as Apache Kafka without

@@ -52,6 +52,47 @@ impl ProducerRow {
     }
 }
 
+/// A benchmark in which four Java producers send 1 KiB records to nodes that each have their own disk.
+#[derive(Clone, Copy)]
+pub struct SustainedRow {
+    pub nodes: u8,
+    /// Whether the bandwidth and the IOPS of the disks are limited.
+    pub is_limited: bool,
+    pub partitions: u32,
+    pub has_keys: bool,
+    /// The total offered load, or `None` for full speed.
+    pub mb_per_s: Option<u32>,
+}
+
+impl SustainedRow {
+    pub const FULL_SPEED: Self = Self { nodes: 1, is_limited: true, partitions: 6, has_keys: false, mb_per_s: None };
+    pub const PACED: Self = Self { mb_per_s: Some(82), ..Self::FULL_SPEED };
+    pub const KEYED: Self = Self { partitions: 1_000, has_keys: true, ..Self::FULL_SPEED };
+    pub const KEYED_PACED: Self = Self { mb_per_s: Some(20), ..Self::KEYED };
+    pub const UNLIMITED: Self = Self { is_limited: false, ..Self::FULL_SPEED };
+
+    /// Returns the sustained benchmarks of `section`.
+    pub fn of(section: Section) -> Vec<Self> {
+        match section {
+            Section::Sustained => {
+                let rows = [Self::FULL_SPEED, Self::PACED, Self::KEYED_PACED, Self::KEYED, Self::UNLIMITED];
+                NODE_COUNTS.into_iter().flat_map(|nodes| rows.map(|row| Self { nodes, ..row })).collect()
+            }
+            Section::OfferedLoad => {
+                [20, 40, 60, 80, 100, 120].map(|rate| Self { mb_per_s: Some(rate), ..Self::FULL_SPEED }).into()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    pub fn name(self) -> String {
+        let disk = if self.is_limited { "limited" } else { "unlimited" };
+        let partitions = counted(self.partitions, if self.has_keys { "keyed partition" } else { "partition" });
+        let load = self.mb_per_s.map_or_else(|| "full speed".to_owned(), |rate| format!("{rate} MB/s"));
+        on_nodes(self.nodes, &format!("{disk} disk, {partitions}, {load}"))
+    }
+}
+
 pub const AFTER_JAVA: Row = "each node after the load";
 pub const LATENCY: Row = "1,000 records/s";
 pub const SLOW_DISK: Row = "5 ms per sync";
@@ -211,6 +252,8 @@ pub enum Section {
     Many,
     Cluster,
     Transactions,
+    Sustained,
+    OfferedLoad,
 }
 
 impl Section {
@@ -229,6 +272,8 @@ impl Section {
             Self::Start | Self::Partitions | Self::Topics | Self::Many => "single-node",
             Self::Cluster => "cluster",
             Self::Transactions => "transactions",
+            Self::Sustained => "sustained",
+            Self::OfferedLoad => "offered-load",
         }
     }
 }
@@ -245,6 +290,8 @@ pub struct Plan {
     pub produce_duration: Duration,
     /// Duration per node of the load that warms up Apache Kafka before the throughput and latency benchmarks.
     pub produce_warm_up: Duration,
+    /// Time for which the producers of a [`SustainedRow`] send, in whole seconds.
+    pub sustained_duration: Duration,
     /// Duration of a latency measurement at a fixed rate, in whole seconds.
     pub latency_duration: Duration,
     /// Duration of a latency measurement on a slow disk. It is long enough to include a checkpoint of the journal.
@@ -302,6 +349,7 @@ impl Plan {
             warm_ups: 1,
             produce_duration: Duration::from_millis(1500),
             produce_warm_up: Duration::from_secs(30),
+            sustained_duration: Duration::from_secs(60),
             latency_duration: Duration::from_secs(2),
             slow_disk_duration: Duration::from_secs(10),
             assigned_partitions: 10_000,
@@ -333,6 +381,7 @@ impl Plan {
             warm_ups: 0,
             produce_duration: Duration::from_millis(200),
             produce_warm_up: Duration::ZERO,
+            sustained_duration: Duration::from_secs(2),
             latency_duration: Duration::from_secs(1),
             slow_disk_duration: Duration::from_secs(1),
             assigned_partitions: 500,

@@ -44,6 +44,12 @@ impl ClientProgram {
         Self { name: name.to_owned(), argv: vec![program.display().to_string()] }
     }
 
+    /// Adds `arguments` that precede those of every start.
+    pub fn with_arguments(mut self, arguments: &[&str]) -> Self {
+        self.argv.extend(arguments.iter().copied().map(str::to_owned));
+        self
+    }
+
     /// Starts the program with additional `arguments`.
     ///
     /// # Errors

@@ -12,6 +12,17 @@ pub enum Metric {
     Rate,
     /// Payload throughput in MB (10^6 bytes) per second.
     Megabytes,
+    /// Payload throughput until the last acknowledgment, in a benchmark whose `Megabytes` includes the final flush.
+    AckedMegabytes,
+    /// Bytes written to a node's device for each byte of record values, averaged over the nodes.
+    WriteAmplification,
+    /// Write operations per second on a node's device, averaged over the nodes.
+    DeviceWrites,
+    /// Number of observed changes of a partition's ISR size. `LeaderChanges` counts those of its leader.
+    IsrChanges,
+    LeaderChanges,
+    /// Increase of the metadata quorum's epoch.
+    ControllerElections,
     /// The speed at which the records of a produce benchmark were read back, in MB per second.
     ReadBack,
     /// Broker CPU time per message, in microseconds.
@@ -51,6 +62,12 @@ impl Metric {
         match self {
             Self::Rate => "per s",
             Self::Megabytes => "MB/s",
+            Self::AckedMegabytes => "acknowledged MB/s",
+            Self::WriteAmplification => "device bytes/record byte",
+            Self::DeviceWrites => "device writes/s",
+            Self::IsrChanges => "ISR changes",
+            Self::LeaderChanges => "leader changes",
+            Self::ControllerElections => "controller elections",
             Self::BrokerCpu => "broker CPU us/msg",
             Self::ReadBack => "read back MB/s",
             Self::BrokerCpuPerGb => "broker CPU s/GB",

@@ -13,6 +13,7 @@ pub mod producers;
 pub mod scale;
 pub mod slow_disk;
 pub mod start;
+pub mod sustained;
 pub mod tls;
 pub mod topics;
 pub mod transactions;
@@ -27,7 +28,7 @@ use crate::plan::Section;
 /// Sections that share their brokers, and the function that runs the selected ones.
 type Runner = (&'static [Section], fn(&mut Bench));
 
-const RUNNERS: [Runner; 13] = [
+const RUNNERS: [Runner; 15] = [
     (&producers::SECTIONS, producers::run),
     (&[Section::SlowDisk], slow_disk::run),
     (&[Section::WideConsumer], wide_consumer::run),
@@ -41,6 +42,8 @@ const RUNNERS: [Runner; 13] = [
     (&[Section::Many], topics::run_many),
     (&[Section::Cluster], cluster::run),
     (&[Section::Transactions], transactions::run),
+    (&[Section::Sustained], sustained::run),
+    (&[Section::OfferedLoad], sustained::run),
 ];
 
 /// Runs the groups of benchmarks that `--sections` selects. A failed measurement is recorded and does not stop the run.

@@ -8,12 +8,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::process::{ToolError, last_line, run_tool};
+use crate::program::ClientProgram;
 use crate::subject::Broker;
 
 /// Version of the `rdkafka-sys` crate, which bundles the librdkafka sources.
 const RDKAFKA_SYS_VERSION: &str = "4.10.0";
 const KAFKA_VERSION: &str = "4.3.1";
 const PROBE_SOURCE: &str = include_str!("../probe/probe.c");
+const SUSTAINED_LOAD_SOURCE: &str = include_str!("../probe/SustainedLoad.java");
 const SHIM_SOURCE: &str = include_str!("../../../tests/system/harness/shim.c");
 /// Timeout for one download or build step. Building librdkafka on one busy core takes about a minute.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(1200);
@@ -106,6 +108,24 @@ impl Tools {
             None if brokers.contains(&Broker::ChronikPrevious) => Err(PrepareError::NoPrevious),
             None => Ok(()),
         }
+    }
+
+    /// Compiles `probe/SustainedLoad.java` against Apache Kafka's jars, and returns the program.
+    ///
+    /// # Errors
+    /// Fails if the download or the compiler fails.
+    pub fn prepare_sustained_load(&self) -> Result<ClientProgram, PrepareError> {
+        self.prepare_kafka()?;
+        let classes = self.root.join("sustained-load");
+        let source = classes.join("SustainedLoad.java");
+        make_directory(&classes)?;
+        write(&source, SUSTAINED_LOAD_SOURCE)?;
+        let class_path = format!("{}:{}", classes.display(), self.kafka_class_path());
+        self.run_step(Command::new("javac").args(["-proc:none", "-cp", &class_path]).arg(&source))?;
+
+        // The serial collector has no background threads that compete with the brokers.
+        let arguments = ["-XX:+UseSerialGC", "-Xms1g", "-Xmx1g", "-cp", &class_path, "SustainedLoad"];
+        Ok(ClientProgram::new("SustainedLoad", Path::new("java")).with_arguments(&arguments))
     }
 
     /// Copies a Chronik binary. Every build runs from a new copy, because the state of the page cache changes the

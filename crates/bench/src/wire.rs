@@ -41,6 +41,8 @@ pub struct Metadata {
     pub error: i16,
     /// The smallest ISR size among the partitions of the first topic.
     pub min_isr_size: i32,
+    /// The ISR size of each partition of the first topic.
+    pub isr_sizes: Vec<i32>,
     /// Whether every partition of the first topic is led by its preferred replica.
     pub has_preferred_leaders: bool,
     /// The leader's address for each partition of the first topic, or `None` if the partition has no leader.
@@ -60,6 +62,7 @@ struct PartitionMetadata {
 pub struct Quorum {
     /// The node ID of the quorum leader, which is the active controller.
     pub leader: i32,
+    pub epoch: i32,
     pub voters: u8,
 }
 
@@ -149,12 +152,13 @@ impl Connection {
                 partitions = (0..fields.i32()?).map(|_| fields.read_partition()).collect::<Option<_>>()?;
             }
             partitions.sort_unstable_by_key(|partition| partition.index);
-            let min_isr_size = partitions.iter().map(|partition| partition.isr_size).min().unwrap_or(0);
+            let isr_sizes: Vec<_> = partitions.iter().map(|partition| partition.isr_size).collect();
+            let min_isr_size = isr_sizes.iter().copied().min().unwrap_or(0);
             let address_of = |leader| nodes.iter().find(|(id, _)| *id == leader)?.1;
             let leaders = partitions.iter().map(|partition| address_of(partition.leader)).collect();
             let has_preferred_leaders =
                 partitions.iter().all(|partition| partition.leader == partition.preferred_leader);
-            Some(Metadata { brokers, topics, error, min_isr_size, has_preferred_leaders, leaders })
+            Some(Metadata { brokers, topics, error, min_isr_size, isr_sizes, has_preferred_leaders, leaders })
         })
     }
 
@@ -171,9 +175,10 @@ impl Connection {
             fields.skip(1 + 2 + 1 + 1 + METADATA_LOG.len() + 1 + 4)?;
             let code = fields.i16()?;
             let leader = fields.i32()?;
-            fields.skip(4 + 8)?;
+            let epoch = fields.i32()?;
+            fields.skip(8)?;
             let [voters] = fields.bytes()?;
-            Some((code, Quorum { leader, voters: voters.saturating_sub(1) }))
+            Some((code, Quorum { leader, epoch, voters: voters.saturating_sub(1) }))
         })?;
         self.check_error_code(code).map(|()| quorum)
     }
@@ -382,7 +387,15 @@ mod tests {
         let leaders = vec![Some("[::1]:9092".parse().expect("the address is valid"))];
         assert_eq!(
             metadata,
-            Metadata { brokers: 1, topics: 2, error: 3, min_isr_size: 1, has_preferred_leaders: true, leaders }
+            Metadata {
+                brokers: 1,
+                topics: 2,
+                error: 3,
+                min_isr_size: 1,
+                isr_sizes: vec![1],
+                has_preferred_leaders: true,
+                leaders
+            }
         );
         let truncated = connection_returning(&response[..response.len() - 1]).metadata(None);
         assert!(matches!(truncated, Err(WireError::Truncated { .. })), "{truncated:?}");

@@ -29,6 +29,8 @@ const PACKAGES: &[(&str, Option<&str>)] = &[
     // Network partitions and power loss.
     ("iproute2", Some("ip")),
     ("e2fsprogs", None),
+    // The disks of the benchmarks.
+    ("xfsprogs", None),
     // Building and testing the release files.
     ("binutils", Some("readelf")),
     ("lintian", Some("lintian")),
