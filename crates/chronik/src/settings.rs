@@ -45,6 +45,7 @@ pub fn resolve(args: &Start, ephemeral_dir: Option<&Path>) -> Result<ResolvedSet
     config.initial_topics = initial_topics.unwrap_or_default();
     config.cluster_id = cluster_id;
     config.memory_limit_bytes = memory_limit_bytes;
+    config.usable_memory_bytes = memory_bytes;
     Ok(ResolvedSettings { settings, config, warnings })
 }
 

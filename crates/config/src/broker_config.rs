@@ -214,6 +214,8 @@ pub struct BrokerConfig {
     pub supported_feature_level: Option<u32>,
     /// The memory limit in bytes of the process's control group, if it has one. It is not a setting.
     pub memory_limit_bytes: Option<u64>,
+    /// The lower of that limit and the machine's memory, in bytes, if either is known.
+    pub usable_memory_bytes: Option<u64>,
     /// The cluster ID from `CLUSTER_ID`. A new data directory is formatted with this ID, and an existing one must match
     /// it. If `None`, a new cluster gets a random ID.
     pub cluster_id: Option<String>,
@@ -406,6 +408,7 @@ impl BrokerConfig {
             initial_topics: Vec::new(),
             supported_feature_level: settings.number_if_set("metadata.feature.level.max"),
             memory_limit_bytes: None,
+            usable_memory_bytes: None,
             cluster_id: None,
         })
     }

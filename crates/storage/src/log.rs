@@ -283,7 +283,7 @@ impl Log {
                     self.shared.files.close_files_after(error);
                 }
             })?;
-        self.journal_batch((header, body), location, append_bytes);
+        self.journal_batch((header, body), location, append_bytes, now_ms);
         self.on_append(header, body, now_ms);
         self.assert_invariants();
         Ok(())

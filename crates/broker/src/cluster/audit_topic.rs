@@ -132,7 +132,7 @@ impl AuditTopicWriter {
     async fn append(&self, topic: &Topic, batch: &Bytes, now_ms: i64) -> Result<(), WriteError> {
         let partition =
             self.partitions.open(topic, PartitionId(0), Partitions::get_leader).await.map_err(ErrorCode::name)?;
-        let config = partition.unlocked().await.config();
+        let config = partition.read_config().await;
         let rules = produce_rules(&self.settings.config(), &config, PRODUCE_VERSION);
         let batch = validate(batch, &rules, now_ms)?;
         let appended = self

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use chronik_env::fs::{Dir, DirEntry, DirLock, Disk, File, OpenMode, Space, is_disk_full};
 use chronik_protocol::fault_injection::{Fault, is_injected};
-use chronik_storage::journal;
+use chronik_storage::journal::{self, Journal};
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
@@ -25,6 +25,8 @@ const FILE_NAME: &str = ".reserve";
 const STEP_BYTES: u64 = 64 << 10;
 /// The reserve grows to at most the available space divided by this number, so that it does not fill a small disk.
 const AVAILABLE_SPACE_DIVISOR: u64 = 16;
+/// The journal grows to at most the node's memory divided by this number, because a replay reads all of it.
+const JOURNAL_MEMORY_DIVISOR: u64 = 4;
 
 /// The importance of a write, from lowest to highest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,19 +98,28 @@ impl ReservingDisk {
         result
     }
 
+    /// Resizes the reserve as far as the free space allows, and limits `journal` to what can be replayed with the
+    /// reserve and with `memory_bytes`. Call this periodically. Blocks the calling thread.
+    pub(crate) fn replenish(&self, journal: &Journal, memory_bytes: Option<u64>) {
+        let max_bytes = memory_bytes.map_or(u64::MAX, |bytes| bytes / JOURNAL_MEMORY_DIVISOR);
+        self.resize(journal.growth_bytes().min(max_bytes));
+        journal.set_max_bytes(self.max_journal_bytes().min(max_bytes));
+    }
+
     /// Returns the size in bytes of the largest journal that can be replayed on a full disk, with a margin for partly
     /// used blocks. Without a reserve, there is no limit. Blocks the calling thread.
-    pub(crate) fn max_journal_bytes(&self) -> u64 {
+    fn max_journal_bytes(&self) -> u64 {
         match self.0.disk.placeholder_bytes(&self.0.data_dir.join(FILE_NAME)) {
             Ok(0) | Err(_) => u64::MAX,
             Ok(held_bytes) => held_bytes - held_bytes / 8,
         }
     }
 
-    /// Grows the reserve as far as the free space allows. Call this periodically. Blocks the calling thread.
-    pub(crate) fn replenish(&self) {
+    /// Brings the reserve toward its configured size plus `extra_bytes`, unless it is disabled.
+    fn resize(&self, extra_bytes: u64) {
+        let max_bytes = if self.0.max_bytes == 0 { 0 } else { self.0.max_bytes.saturating_add(extra_bytes) };
         let mut state = self.0.state.lock();
-        if let Err(e) = self.0.replenish(&mut state)
+        if let Err(e) = self.0.resize(&mut state, max_bytes)
             && !is_disk_full(&e)
             && !std::mem::replace(&mut state.has_reported_error, true)
         {
@@ -183,19 +194,19 @@ impl Reserve {
         self.disk.resize_placeholder(&path, kept_bytes).map(|()| true)
     }
 
-    fn replenish(&self, state: &mut State) -> io::Result<()> {
+    fn resize(&self, state: &mut State, max_bytes: u64) -> io::Result<()> {
         let path = self.data_dir.join(FILE_NAME);
         let held_bytes = self.disk.placeholder_bytes(&path)?;
         let available_bytes = held_bytes.saturating_add(self.disk.space(&self.data_dir)?.free_bytes);
         let share_bytes = available_bytes / AVAILABLE_SPACE_DIVISOR / STEP_BYTES * STEP_BYTES;
         // The rest of the last release stays free, because the next metadata write would release it again.
         let possible_bytes = available_bytes.saturating_sub(2 * STEP_BYTES);
-        let new_bytes = share_bytes.max(state.full_bytes).min(possible_bytes).max(held_bytes).min(self.max_bytes);
+        let new_bytes = share_bytes.max(state.full_bytes).min(possible_bytes).max(held_bytes).min(max_bytes);
         let is_first = !std::mem::replace(&mut state.has_allocated, true);
         if new_bytes != held_bytes || is_first && new_bytes > 0 {
             self.disk.resize_placeholder(&path, new_bytes)?;
         }
-        let lowest_allowed = Priority::lowest_allowed(new_bytes, state.full_bytes.min(self.max_bytes));
+        let lowest_allowed = Priority::lowest_allowed(new_bytes, state.full_bytes.min(max_bytes));
         self.lowest_allowed.store(lowest_allowed as u8, Ordering::Relaxed);
         if lowest_allowed == Priority::Records && std::mem::take(&mut state.full_bytes) > 0 {
             info!(reserved_bytes = new_bytes, "restored the disk space that is reserved for metadata");
@@ -379,7 +390,7 @@ mod tests {
             inner.create_dir_all(Path::new(dir)).expect("the directory is created");
         }
         let disk = ReservingDisk::new(Arc::new(inner.clone()), "/data".into(), 4 * MIB);
-        disk.replenish();
+        disk.resize(0);
         (inner, disk)
     }
 
@@ -396,6 +407,15 @@ mod tests {
     #[test]
     fn reserve_takes_a_small_share_of_a_small_disk() {
         assert_eq!([MIB / 2, 32 * MIB, 1 << 40].map(|capacity| held_bytes(&disks(capacity).1)), [0, 2 * MIB, 4 * MIB]);
+    }
+
+    #[test]
+    fn reserve_grows_and_shrinks_with_the_journal() {
+        let (_, disk) = disks(1 << 40);
+        disk.resize(12 * MIB);
+        assert_eq!(disk.max_journal_bytes(), 14 * MIB);
+        disk.resize(0);
+        assert!(held_bytes(&disk) == 4 * MIB && !disk.is_using_reserve());
     }
 
     #[test]
@@ -416,10 +436,10 @@ mod tests {
         assert!(append(&disk, METADATA, 3 * MIB));
 
         inner.set_capacity(6 * MIB);
-        disk.replenish();
+        disk.resize(0);
         assert!(disk.is_using_reserve() && !append(&disk, SEGMENT, 1), "the reserve must get the freed space first");
         inner.set_capacity(8 * MIB);
-        disk.replenish();
+        disk.resize(0);
         assert_eq!(held_bytes(&disk), 4 * MIB);
         assert!(!disk.is_using_reserve() && append(&disk, SEGMENT, 1));
     }

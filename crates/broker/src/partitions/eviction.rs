@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_env::fs::map_concurrently;
 use chronik_protocol::types::PartitionKey;
@@ -13,18 +14,31 @@ use super::{ListedOffsets, Partition, Partitions};
 
 /// The number of concurrent fsyncs in a checkpoint of the journal. It leaves an fsync thread free for large batches.
 const CHECKPOINT_SYNCS: usize = 3;
+/// The pause between two fsyncs of a checkpoint that is ahead of schedule. Without it, the fsyncs of many logs would
+/// saturate the disk and delay the journal's commits.
+const CHECKPOINT_PAUSE: Duration = Duration::from_millis(3);
+/// The limit for all pauses of one checkpoint, which occupies a background thread.
+const MAX_CHECKPOINT_PAUSES: Duration = Duration::from_secs(3);
+
+fn checkpoint_pause(logs: usize) -> Duration {
+    CHECKPOINT_PAUSE.min(MAX_CHECKPOINT_PAUSES / logs.max(1) as u32)
+}
 
 impl Partitions {
     /// Flushes all open logs, closes those that have not been used since the previous call, and writes the checkpoint
     /// files. Blocks the calling thread.
     pub(crate) fn checkpoint(&self) {
         self.checkpoint_journal();
-        for partition in self.all_open() {
+        let open = self.all_open();
+        let pause = checkpoint_pause(open.len());
+        for partition in open {
             if self.is_stopping() {
                 // Shutdown flushes all logs and writes the checkpoints itself.
                 return;
             }
-            partition.flush();
+            if partition.flush() {
+                self.env.tasks.pause_thread(pause);
+            }
             if !partition.was_used() && self.evict(&partition) {
                 continue;
             }
@@ -48,7 +62,12 @@ impl Partitions {
         let find = |key: &PartitionKey| self.get_if_open(key.topic_id, key.index);
         let mut running = VecDeque::new();
         let finish = |(partition, end): (Arc<Partition>, _)| partition.finish_checkpoint(end);
-        for key in &keys {
+        let pause = checkpoint_pause(keys.len());
+        for (started, key) in keys.iter().enumerate() {
+            // The checkpoint must end before the journal's other file is full.
+            if started as f64 / keys.len() as f64 > self.log_dir.data_dir().journal().fill_ratio() {
+                self.env.tasks.pause_thread(pause);
+            }
             // A log that is not open was flushed when it was closed. The lock waits for a close that is in progress.
             let Some(partition) = find(key).or_else(|| {
                 let _opening = self.opening.lock();

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use chronik_config::{FlushMode, TopicConfig};
+use chronik_env::task::is_worker_thread;
 use chronik_metadata::Image;
 use chronik_metadata::image::MIN_INSYNC_REPLICAS;
 use chronik_metadata::request::{RaiseLeaderEpochs, Request};
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::min_isr::MinIsr;
-use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionKey, TopicName};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionId, PartitionKey, TopicName};
 use chronik_storage::partition_metadata::encode_id;
 use chronik_storage::{LogOptions, OpenError, ReplicaOptions};
 
@@ -20,7 +21,7 @@ use crate::log_dir::LogSpec;
 
 impl Partitions {
     /// Opens the log of a local replica. Fails with `NotLeaderOrFollower` if this broker has no replica or its role in
-    /// the metadata does not match `as_leader`.
+    /// the metadata does not match `as_leader`, or if a worker thread would have to read or remove files.
     pub(super) fn open_replica(&self, key: PartitionKey, as_leader: bool) -> Result<Arc<Partition>, ErrorCode> {
         // Startup recovery needs exclusive access to the logs.
         let is_recovered = self.log_dir.data_dir().unclean().is_recovery_finished();
@@ -56,6 +57,10 @@ impl Partitions {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         let name = TopicName::new(topic.name()).map_err(|_| ErrorCode::InvalidTopicException)?;
+        // `Partitions::open` checks this too, but without the lock.
+        if is_worker_thread() && self.is_occupied(&name, key.index) {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
         let report = |e: OpenError| {
             if let OpenError::Io { error, .. } = &e {
                 self.log_dir.files().close_files_after(error);
@@ -92,6 +97,11 @@ impl Partitions {
         drop(open);
         partition.close();
         Ok(None)
+    }
+
+    /// Returns whether a log of this name is open or has left anything behind.
+    pub(super) fn is_occupied(&self, topic: &TopicName, index: PartitionId) -> bool {
+        !self.log_dir.is_unused(topic, index) || self.open.read().topic_id_of(topic, index).is_some()
     }
 
     pub(super) fn epoch_bump_request(&self, keys: &[PartitionKey], above_epoch: LeaderEpoch) -> RaiseLeaderEpochs {

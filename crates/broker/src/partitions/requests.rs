@@ -40,7 +40,15 @@ impl Partitions {
                 partition.mark_used();
                 Ok(partition)
             }
-            None if self.is_slow_to_open(topic, index) => {
+            Some(_) => lookup(self, topic, index),
+            None => {
+                if !self.is_slow_to_open(topic, index) {
+                    match lookup(self, topic, index) {
+                        // The log has become slow to open since the check, so this thread was not allowed to open it.
+                        Err(ErrorCode::NotLeaderOrFollower) if self.is_slow_to_open(topic, index) => {}
+                        found => return found,
+                    }
+                }
                 // Waiting for a long batch of removals must not occupy a thread that other partitions need.
                 while TopicName::new(topic.name()).is_ok_and(|name| self.log_dir.is_removal_in_progress(&name, index)) {
                     sleep(INITIAL_POLL_INTERVAL * 5).await;
@@ -50,17 +58,13 @@ impl Partitions {
                 let opened = blocking_on(&*self.env.tasks, Pool::LogIo, move || lookup(&partitions, &topic, index));
                 opened.await.unwrap_or(Err(ErrorCode::KafkaStorageError))
             }
-            _ => lookup(self, topic, index),
         }
     }
 
     /// Returns whether opening a log is likely to wait for the disk or for another thread. A log that has never been
     /// written has no files to read.
     fn is_slow_to_open(&self, topic: &Topic, index: PartitionId) -> bool {
-        let is_occupied = |name: TopicName| {
-            !self.log_dir.is_unused(&name, index) || self.open.read().topic_id_of(&name, index).is_some()
-        };
-        TopicName::new(topic.name()).is_ok_and(is_occupied) || self.opening.is_locked()
+        TopicName::new(topic.name()).is_ok_and(|name| self.is_occupied(&name, index)) || self.opening.is_locked()
     }
 
     /// Appends a batch like [`Partition::append`]. Waits until `deadline` if the logs are out of file descriptors.

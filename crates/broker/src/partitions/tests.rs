@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_env::block::BlockPool;
+use chronik_env::task::is_worker_thread;
+use chronik_metadata::Topic;
 use chronik_metadata::request::{CreateTopics, DeleteTopics, NewTopic, TopicDefaults, TopicRef};
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::types::{BrokerId, PartitionId, TopicName};
+use chronik_protocol::types::{BrokerId, PartitionId, PartitionKey, TopicId, TopicName};
 use chronik_storage::FileCache;
 
-use super::Partitions;
+use super::{Partition, Partitions};
 use crate::log_dir::{Checkpoints, DataDir, LogDir};
 use crate::testing::TestBroker;
 
@@ -80,5 +82,35 @@ fn recreated_topic_waits_for_removals_without_blocking_other_logs() {
         drop(batch);
         assert_eq!(opener.join().expect("the thread should not panic"), None);
     });
+    running.stop();
+}
+
+#[test]
+fn worker_leaves_a_removal_to_another_thread_even_if_it_is_queued_after_the_check() {
+    fn racing_lookup(partitions: &Partitions, topic: &Topic, index: PartitionId) -> Result<Arc<Partition>, ErrorCode> {
+        if !is_worker_thread() {
+            return partitions.get_leader(topic, index);
+        }
+        let name = TopicName::new("t").expect("the name is valid");
+        partitions.close_for_removal(&name, PartitionKey { topic_id: TopicId::nil(), index }, None);
+        let found = partitions.get_leader(topic, index);
+        assert!(partitions.log_dir.is_removal_queued(&name, index), "a worker has removed the directory");
+        found
+    }
+
+    let running = TestBroker::start();
+    create_topic(&running);
+    let partitions = Arc::new(separate_partitions(&running));
+    partitions.log_dir.data_dir().unclean().finish_recovery(BTreeSet::new()).expect("recovery finishes");
+    let (done, result) = std::sync::mpsc::sync_channel(1);
+    let open = async move {
+        assert!(is_worker_thread());
+        let image = partitions.controller.image();
+        let topic = image.topic("t").expect("the topic exists");
+        let error = partitions.open(topic, PartitionId(0), racing_lookup).await.err();
+        done.send(error).expect("the test is waiting");
+    };
+    running.broker.api.data.env.tasks.spawn_on(0, Box::pin(open));
+    assert_eq!(result.recv(), Ok(None));
     running.stop();
 }

@@ -69,16 +69,15 @@ fn check_disk(broker: &MaintenanceContext) {
     if let Some(free_bytes) = log.take_disk_full_free_bytes() {
         dir.record_disk_full(free_bytes);
     }
+    let config = broker.network.settings.config();
     if is_in_place && !dir.has_failed() {
-        broker.disk.replenish();
+        broker.disk.replenish(dir.journal(), config.usable_memory_bytes);
         broker.partitions.mark_page_cache();
-        dir.journal().set_max_bytes(broker.disk.max_journal_bytes());
     }
     if broker.disk.is_using_reserve() {
         // Whatever space is free belongs to the reserve.
         dir.record_disk_full(0);
     }
-    let config = broker.network.settings.config();
     dir.check_space(config.min_free_bytes);
     if log.has_failed() {
         dir.fail("the metadata log has failed; see the earlier log messages");

@@ -91,7 +91,8 @@ pub(super) const KEYS: &[Key] = &[
          work. 0 disables the check.").is(Extension),
     broker("log.dirs.reserved.bytes", Long, Some("67108864"), AtLeast(0), ReadOnly,
         "Disk space that the broker reserves for metadata, so that topics and records can still be deleted if the \
-         disk is completely full. The broker reserves at most a sixteenth of the available space. 0 disables the \
+         disk is completely full. While hundreds of partitions are busy, the broker reserves up to 336 MiB more to \
+         replay its journal. It reserves at most a sixteenth of the available space. 0 disables the \
          reserve.").is(Extension),
     broker("log.dirs.slow.sync.ms", Long, Some("500"), AtLeast(0), ClusterWide,
         "The fsync latency at which the disk counts as slow, if it lasts for four seconds. The controller fences a \

@@ -11,7 +11,7 @@ use super::format::{
 use crate::lost_records::SECTOR_BYTES;
 
 /// The most offsets that are assumed lost with a file or its end. A file cannot hold more uncompressed records.
-const MAX_LOST_OFFSETS: u64 = 1 << 24;
+const MAX_LOST_OFFSETS: u64 = 1 << 25;
 /// The longest run of wrong bytes with which the last block counts as corrupt. A torn write changes whole sectors.
 const MAX_CORRUPT_RUN_BYTES: usize = 16;
 

@@ -8,13 +8,10 @@ use std::sync::Arc;
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::types::{Offset, PartitionKey};
 
+use super::backlog::Backlog;
 use super::format::{Location, header_crc};
 use super::{Commit, Journal};
 use crate::log::Log;
-
-/// The size in bytes of the largest append that is journaled. For a larger one, writing the bytes twice costs more
-/// than the separate fsync (`docs/decisions/storage.md`).
-const MAX_APPEND_BYTES: usize = 128 << 10;
 
 /// The journaled batches of one log.
 pub(crate) struct JournaledBatches {
@@ -28,6 +25,7 @@ pub(crate) struct JournaledBatches {
     committed_offset: Offset,
     /// The offsets of the journaled batches that do not count as durable yet, in order, with their commits.
     pending: VecDeque<(Range<Offset>, Arc<Commit>)>,
+    backlog: Backlog,
 }
 
 impl Log {
@@ -41,11 +39,15 @@ impl Log {
         let name = self.shared.dir.file_name().and_then(|name| name.to_str());
         let Some(name) = name.filter(|name| name.len() <= u8::MAX.into()) else { return Ok(()) };
         journal.revoke(name)?;
-        let name = name.into();
-        let committed_offset = Offset(0);
-        let pending = VecDeque::new();
-        self.journaled =
-            Some(Box::new(JournaledBatches { journal, name, key, next_location: None, committed_offset, pending }));
+        self.journaled = Some(Box::new(JournaledBatches {
+            journal,
+            name: name.into(),
+            key,
+            next_location: None,
+            committed_offset: Offset(0),
+            pending: VecDeque::new(),
+            backlog: Backlog::default(),
+        }));
         Ok(())
     }
 
@@ -109,18 +111,22 @@ impl Log {
         (header, body): (&BatchHeader, &[u8]),
         (segment, position): (Offset, u64),
         append_bytes: usize,
+        now_ms: i64,
     ) {
+        let durable_offset = self.durable_offset();
         let covered = self.covered_offset();
         let Some(journaled) = &mut self.journaled else { return };
         let location = journaled.next_location.take();
         let end = u32::try_from(position + (HEADER_LEN + body.len()) as u64);
         let Some(end) = end.ok().filter(|_| self.options.uses_journal) else { return };
+        let admit = || journaled.journal.busy_logs.admit(&journaled.name, now_ms);
+        journaled.backlog.add(header.next_offset(), HEADER_LEN + body.len(), durable_offset, now_ms, admit);
         let position = position as u32;
         let previous_crc = header_crc(&header.to_bytes());
         journaled.next_location = Some(Location { segment, position: end, previous_position: position, previous_crc });
         // The first batch of a segment is never journaled, so its flush also makes the new file durable.
         let location = location.filter(|location| location.segment == segment && location.position == position);
-        let Some(location) = location.filter(|_| append_bytes <= MAX_APPEND_BYTES) else { return };
+        let Some(location) = location.filter(|_| journaled.backlog.should_journal(append_bytes)) else { return };
         let durable = if covered == header.base_offset { header.next_offset() } else { covered };
         let log = (&journaled.name, journaled.key);
         let Some(commit) = journaled.journal.stage(log, location, (header, body), durable) else { return };
@@ -143,7 +149,9 @@ impl Log {
         self.sync_now()?;
         if let Some(journaled) = &mut self.journaled {
             journaled.journal.revoke(&journaled.name)?;
-            (journaled.next_location, journaled.committed_offset) = (None, Offset(0));
+            journaled.next_location = None;
+            journaled.committed_offset = Offset(0);
+            journaled.backlog = Backlog::default();
         }
         Ok(())
     }

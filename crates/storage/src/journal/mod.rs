@@ -1,12 +1,14 @@
 //! The write-ahead journal that all logs of a data directory share (`docs/decisions/storage.md`).
 //!
-//! A log writes a small batch to its segment file as usual, and also *stages* a copy here. [`Journal::commit`] makes
-//! the staged batches of all logs durable with one fsync. Only the replay after a crash reads the journal.
+//! A log writes a batch to its segment file as usual. Unless the log is busy, it also *stages* a copy here.
+//! [`Journal::commit`] makes the staged batches of all logs durable with one fsync. Only the replay after a crash reads
+//! the journal.
 //!
 //! The journal alternates between two files. When the active one is large, it is *sealed*, and the other one takes its
 //! place. [`Journal::checkpoint`] has the logs flushed and then *retires* the sealed file for reuse. If the journal
 //! cannot take a batch, the log must be flushed instead, so a full journal is slow but never blocks a writer.
 
+mod backlog;
 mod contents;
 mod file;
 mod format;
@@ -25,16 +27,23 @@ use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::types::{Offset, PartitionKey};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
+use self::backlog::BusyLogs;
 use self::file::JournalFile;
 use self::format::{Generation, Location, LogEnd};
 pub(crate) use self::log::JournaledBatches;
 
 /// The names of the journal's files in the data directory.
 pub const FILE_NAMES: [&str; 2] = ["0.journal", "1.journal"];
-/// The default size in bytes at which the active file is sealed.
+/// The default size in bytes at which the active file is sealed if it has the batches of few logs.
 pub const DEFAULT_CHECKPOINT_BYTES: u64 = 16 << 20;
-/// The size in bytes at which the active file accepts no more batches. It is reached only if checkpoints are slow.
-const MAX_FILE_BYTES: u64 = 64 << 20;
+/// The number of logs above which that size grows in proportion, because a checkpoint needs an fsync for each log. By
+/// default, such an fsync then covers 128 KiB on average.
+const LOGS_BEFORE_GROWTH: u64 = 128;
+/// The largest factor by which that size grows. It bounds the duration of a replay.
+const MAX_GROWTH: u64 = 8;
+/// The number of bytes beyond that size at which the active file accepts no more batches. It is reached only if
+/// checkpoints are slow.
+const MAX_OVERRUN_BYTES: u64 = 48 << 20;
 /// The number of staged bytes at which the journal accepts no more batches until the next commit starts.
 const MAX_STAGED_BYTES: usize = 8 << 20;
 /// The capacity in bytes that a buffer for staged entries keeps, however little of it is used.
@@ -45,8 +54,9 @@ pub struct Journal {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     random: Random,
-    checkpoint_bytes: u64,
+    min_checkpoint_bytes: u64,
     state: Mutex<State>,
+    busy_logs: BusyLogs,
     /// Condition variable that is signaled when a commit ends.
     committed: Condvar,
 }
@@ -82,6 +92,10 @@ struct State {
     active_bytes: u64,
     /// The size of the sealed generation in bytes, or 0 if there is none.
     sealed_bytes: u64,
+    /// The size in bytes at which the active file is sealed, if `max_bytes` allows it.
+    checkpoint_bytes: u64,
+    /// The `checkpoint_bytes` of the sealed generation, or 0 if there is none.
+    sealed_checkpoint_bytes: u64,
     /// The limit for both generations together; see [`Journal::set_max_bytes`].
     max_bytes: u64,
     /// Whether a checkpoint could not seal the active file, because a commit was using it.
@@ -105,7 +119,8 @@ enum Status {
 
 impl Journal {
     /// Replays the journal that a crash has left in the data directory `dir`, and returns an empty journal.
-    /// Call this before any log is opened. The active file is sealed at `checkpoint_bytes`.
+    /// Call this before any log is opened. The active file is sealed at `checkpoint_bytes`, or later if many logs
+    /// use the journal.
     ///
     /// # Errors
     ///
@@ -124,19 +139,44 @@ impl Journal {
             active,
             active_bytes: 0,
             sealed_bytes: 0,
+            checkpoint_bytes,
+            sealed_checkpoint_bytes: 0,
             max_bytes: u64::MAX,
             is_seal_requested: false,
             standby,
             logs: BTreeMap::new(),
         };
         let state = Mutex::new(state);
-        let committed = Condvar::new();
-        Ok(Journal { disk, dir: dir.to_owned(), random, checkpoint_bytes, state, committed })
+        Ok(Journal {
+            disk,
+            dir: dir.to_owned(),
+            random,
+            min_checkpoint_bytes: checkpoint_bytes,
+            state,
+            busy_logs: BusyLogs::default(),
+            committed: Condvar::new(),
+        })
     }
 
     /// Limits the size of the batches that a replay may have to restore, so that reserved disk space can hold them.
     pub fn set_max_bytes(&self, max_bytes: u64) {
         self.state.lock().max_bytes = max_bytes;
+    }
+
+    /// Returns by how many bytes the limit of [`Journal::set_max_bytes`] should be raised because many logs use the
+    /// journal.
+    pub fn growth_bytes(&self) -> u64 {
+        let state = self.state.lock();
+        3 * (state.checkpoint_bytes.max(state.sealed_checkpoint_bytes) - self.min_checkpoint_bytes)
+    }
+
+    /// Returns the size of the active file as a fraction of the size at which it is sealed or has no more room. The
+    /// result is at least 1 if the journal accepts no batches.
+    pub fn fill_ratio(&self) -> f64 {
+        let state = self.state.lock();
+        let room_bytes = state.seal_bytes().min(state.max_bytes.saturating_sub(state.sealed_bytes));
+        let has_room = room_bytes > 0 && state.status == Status::Writable;
+        if has_room { state.active_bytes as f64 / room_bytes as f64 } else { 1.0 }
     }
 
     /// Stages a batch of a log, and returns the commit that will write it and make the log durable below
@@ -153,7 +193,7 @@ impl Journal {
         let staged_bytes = state.staged.entries.len();
         if state.status != Status::Writable
             || staged_bytes >= MAX_STAGED_BYTES
-            || state.active_bytes >= MAX_FILE_BYTES
+            || state.active_bytes >= state.checkpoint_bytes.saturating_add(MAX_OVERRUN_BYTES)
             || state.sealed_bytes + state.active_bytes + (staged_bytes + body.len()) as u64 > state.max_bytes
         {
             return None;
@@ -250,7 +290,7 @@ impl Journal {
                 // The staged batches may follow batches of the dropped commit.
                 state.staged.logs.values_mut().for_each(|(_, end)| end.durable_offset = Offset(0));
             }
-            if state.status == Status::Exhausted || state.is_seal_requested || self.is_due_for_seal(state) {
+            if state.status == Status::Exhausted || state.is_seal_requested || state.is_due_for_seal() {
                 self.seal(state);
             }
         }
@@ -282,11 +322,6 @@ impl Journal {
         written
     }
 
-    /// Returns whether the active file is large. The next one must have space to grow during the checkpoint.
-    fn is_due_for_seal(&self, state: &State) -> bool {
-        state.active_bytes >= self.checkpoint_bytes.min(state.max_bytes / 3)
-    }
-
     /// Starts a new generation in the other file, unless either file is in use or the active one is empty.
     fn seal(&self, state: &mut State) {
         if let (Some(active), Some(standby)) = (&mut state.active, &mut state.standby)
@@ -297,6 +332,12 @@ impl Journal {
             state.generation = Generation { number: state.generation.number + 1, salt: self.random.next_u64() };
             state.sealed_bytes = std::mem::take(&mut state.active_bytes);
             state.is_seal_requested = false;
+            state.sealed_checkpoint_bytes = state.checkpoint_bytes;
+            // Many logs with little traffic need no larger files.
+            let min_bytes = self.min_checkpoint_bytes;
+            let max_bytes = state.sealed_bytes.min(min_bytes) * MAX_GROWTH;
+            let wanted_bytes = (min_bytes / LOGS_BEFORE_GROWTH).saturating_mul(state.logs.len() as u64);
+            state.checkpoint_bytes = wanted_bytes.min(max_bytes).max(min_bytes);
         }
     }
 
@@ -342,15 +383,17 @@ impl Journal {
             state.status = Status::Failed;
         } else if is_retired {
             state.sealed_bytes = 0;
+            state.sealed_checkpoint_bytes = 0;
             state.logs.retain(|_, (_, last_generation)| *last_generation >= generation);
             if state.status == Status::Exhausted {
                 state.status = Status::Writable;
             }
             if !keeps_space {
+                state.checkpoint_bytes = self.min_checkpoint_bytes;
                 state.release_unused();
             }
             // A file that has reached its maximum size gets no more commits that would seal it.
-            if self.is_due_for_seal(&state) {
+            if state.is_due_for_seal() {
                 self.seal(&mut state);
             }
         }
@@ -377,6 +420,15 @@ impl Journal {
 impl State {
     fn has_entries(&self, name: &str) -> bool {
         self.logs.contains_key(name) || self.staged.logs.contains_key(name)
+    }
+
+    /// Returns the size at which the active file is sealed. The next one must have space to grow during the checkpoint.
+    fn seal_bytes(&self) -> u64 {
+        self.checkpoint_bytes.min(self.max_bytes / 3)
+    }
+
+    fn is_due_for_seal(&self) -> bool {
+        self.active_bytes >= self.seal_bytes()
     }
 
     fn is_open(&self) -> bool {

@@ -107,7 +107,7 @@ impl DurableLog {
     }
 
     /// Remembers a rejected batch that its producer may send again, so that no later batch is appended first.
-    pub(crate) fn record_rejection(&mut self, header: &BatchHeader, now_ms: i64) {
+    pub(super) fn record_rejection(&mut self, header: &BatchHeader, now_ms: i64) {
         self.log.record_rejection(header, now_ms);
     }
 
@@ -417,7 +417,8 @@ impl DurableLog {
     /// Takes the queued fsync, if there is one. The caller must run it and call [`DurableLog::end_sync`].
     pub(super) fn begin_sync(&mut self) -> Option<SyncTicket> {
         match std::mem::replace(&mut self.sync, SyncState::Running) {
-            SyncState::Queued(ticket) => Some(ticket),
+            // A new ticket also covers the records that were appended while the fsync was queued.
+            SyncState::Queued(ticket) => Some(self.log.sync_ticket().unwrap_or(ticket)),
             other => {
                 self.sync = other;
                 None

@@ -157,6 +157,16 @@ impl Partition {
         self.state.lock().log.config().clone()
     }
 
+    /// Returns the configuration like [`Partition::config`], but lets the thread serve other tasks while it waits.
+    pub(crate) async fn read_config(&self) -> Arc<TopicConfig> {
+        self.state.with(|state| state.log.config().clone()).await
+    }
+
+    /// Remembers a rejected batch that its producer may send again, so that no later batch is appended first.
+    pub(crate) async fn record_rejection(&self, header: &BatchHeader, now_ms: i64) {
+        self.state.with(|state| state.log.record_rejection(header, now_ms)).await;
+    }
+
     /// Calls `access` with the log, under the state lock. Only the methods that affect no other part are visible.
     pub(crate) fn with_log<R>(&self, access: impl FnOnce(&mut DurableLog) -> R) -> R {
         self.change(|state| access(&mut state.log))

@@ -1,5 +1,5 @@
-//! Makes a partition's records durable. Small batches wait for a commit of the journal, which all partitions share.
-//! Other batches wait for an fsync of the log, and all appends that arrive while it runs share the next one.
+//! Makes a partition's records durable. Batches wait for a commit of the journal, which all partitions share. In a busy
+//! partition, they wait for an fsync of the log instead, and all appends that arrive while it runs share the next one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,16 +31,18 @@ impl CommitListener for Partition {
 }
 
 impl Partition {
-    /// Fsyncs the appended records on the calling thread, unless an fsync is already running.
-    pub(crate) fn flush(self: &Arc<Self>) {
+    /// Fsyncs the appended records on the calling thread, unless an fsync is already running. Returns whether it
+    /// has started an fsync.
+    pub(crate) fn flush(self: &Arc<Self>) -> bool {
         let mut state = self.state.lock();
         if state.log.checkpoint_epochs() {
-            // A queued fsync covers only the writes that were scheduled before it was queued, so it would miss the new
+            // A running fsync covers only the writes that were scheduled before it started, so it would miss the new
             // leader epoch checkpoint. Finish that fsync first, so that a new one can be queued below.
             self.finish_syncs(&mut state);
         }
-        state.log.queue_sync();
+        let is_started = state.log.queue_sync().is_some();
         self.run_queued_sync(&mut state);
+        is_started
     }
 
     /// Starts an fsync of the segment files if the flush settings require one. Does not wait for it.

@@ -93,8 +93,7 @@ pub(super) async fn listen(
     let dir =
         Arc::new(disk.lend(|| DataDir::open(env.clone(), &config.data_dir, node_id, config.cluster_id.as_deref()))?);
     // The disk can fill up at any time after this node has joined, so the reserve cannot wait for the first disk check.
-    disk.replenish();
-    dir.journal().set_max_bytes(disk.max_journal_bytes());
+    disk.replenish(dir.journal(), config.usable_memory_bytes);
     let checkpoints = Arc::new(Checkpoints::open(dir.clone())?);
     let settings = Arc::new(LiveSettings::new(settings, config.clone(), env.disk.clone()));
     let network = Arc::new(Network {

@@ -93,6 +93,11 @@ impl Directory {
         self.logs.iter().map(read_all).collect()
     }
 
+    fn step(&self) -> Step {
+        let durable = self.logs.iter().map(|log| read_range(log, log.log_start_offset(), log.durable_offset()));
+        Step { boundary: self.disk.boundary(), contents: self.contents(), durable: durable.collect() }
+    }
+
     fn after(&self, crash: CrashMode) -> Vec<Batches> {
         Directory::open(self.disk.image(crash, 1)).contents()
     }
@@ -111,7 +116,7 @@ impl Directory {
     }
 }
 
-/// The state of the logs after an operation of the random workload.
+/// The state of the logs after an operation of a workload.
 struct Step {
     boundary: usize,
     contents: Vec<Batches>,
@@ -122,9 +127,7 @@ fn run_workload(seed: u64) -> (SimDisk, Vec<Step>) {
     let (mut rng, mut directory, mut steps) = (Rng(seed), Directory::started(), Vec::new());
     directory.disk.record();
     for _ in 0..70 {
-        let durable = |log: &Log| read_range(log, log.log_start_offset(), log.durable_offset());
-        let (boundary, durable) = (directory.disk.boundary(), directory.logs.iter().map(durable).collect());
-        steps.push(Step { boundary, contents: directory.contents(), durable });
+        steps.push(directory.step());
         let index = rng.below(LOGS as u64) as usize;
         let log = &mut directory.logs[index];
         match rng.below(40) {
@@ -143,36 +146,46 @@ fn run_workload(seed: u64) -> (SimDisk, Vec<Step>) {
     (directory.disk, steps)
 }
 
-/// Cuts the power between every two disk operations of the workload, and sometimes again during the replay.
+/// Cuts the power between every two disk operations of a workload, and sometimes again during the replay. Returns the
+/// number of crash images, and how many of them had a journal to replay.
+fn cut_power(disk: &SimDisk, steps: &[Step], seed: u64) -> (usize, usize) {
+    let mut images = 0;
+    let mut restored = 0;
+    let history = disk.history();
+    let mut replay = history.replay();
+    for (before, after) in steps.iter().zip(&steps[1..]) {
+        while replay.boundary() < after.boundary && replay.step().is_some() {
+            let is_finished = replay.boundary() == after.boundary;
+            let candidates = if is_finished { vec![after] } else { vec![before, after] };
+            for (mode, image) in replay.images(seed, 6) {
+                images += 1;
+                image.record();
+                drop(open_journal(&image));
+                let replayed = image.history();
+                restored += usize::from(replayed.ops().len() > 4);
+                let mut crashed = vec![image];
+                let mut interrupted = replayed.replay();
+                while images % 16 == 0 && interrupted.step().is_some() {
+                    crashed.extend(interrupted.images(seed, 2).map(|(_, image)| image));
+                }
+                for recovered in crashed.into_iter().map(|image| Directory::open(image).contents()) {
+                    let context = format!("seed {seed}, boundary {}, {mode:?}", replay.boundary());
+                    assert_is_between(&recovered, &candidates, &context);
+                }
+            }
+        }
+    }
+    (images, restored)
+}
+
 #[test]
 fn durable_records_survive_every_power_loss() {
     let (mut images, mut restored) = (0, 0);
     for seed in 0..if cfg!(debug_assertions) { 6 } else { 60 } {
         let (disk, steps) = run_workload(seed);
-        let history = disk.history();
-        let mut replay = history.replay();
-        for (before, after) in steps.iter().zip(&steps[1..]) {
-            while replay.boundary() < after.boundary && replay.step().is_some() {
-                let is_finished = replay.boundary() == after.boundary;
-                let candidates = if is_finished { vec![after] } else { vec![before, after] };
-                for (mode, image) in replay.images(seed, 6) {
-                    images += 1;
-                    image.record();
-                    drop(open_journal(&image));
-                    let replayed = image.history();
-                    restored += usize::from(replayed.ops().len() > 4);
-                    let mut crashed = vec![image];
-                    let mut interrupted = replayed.replay();
-                    while images % 16 == 0 && interrupted.step().is_some() {
-                        crashed.extend(interrupted.images(seed, 2).map(|(_, image)| image));
-                    }
-                    for recovered in crashed.into_iter().map(|image| Directory::open(image).contents()) {
-                        let context = format!("seed {seed}, boundary {}, {mode:?}", replay.boundary());
-                        assert_is_between(&recovered, &candidates, &context);
-                    }
-                }
-            }
-        }
+        let counts = cut_power(&disk, &steps, seed);
+        images += counts.0;
+        restored += counts.1;
     }
     assert!(images > 1_000 && restored > images / 4, "{restored} of {images} images had a journal to replay");
 }
@@ -211,6 +224,61 @@ fn batch_behind_a_large_one_is_durable_only_after_the_flush() {
     log.complete_sync(&ticket);
     assert_eq!((log.synced_offset(), log.durable_offset()), (Offset(2), Offset(3)));
     assert_eq!(directory.after(CrashMode::KeepNone), directory.contents());
+}
+
+#[test]
+fn busy_log_is_written_once_and_survives_every_power_loss() {
+    let mut directory = Directory::started();
+    directory.logs[0].set_options(LogOptions::default());
+    directory.disk.record();
+    let mut steps = vec![directory.step()];
+    for _ in 0..2 {
+        (0..6).for_each(|_| drop(directory.append(0, 40_000)));
+        directory.append(1, 10);
+        directory.commit();
+        steps.push(directory.step());
+        assert!(directory.logs[0].needs_flush() && !directory.logs[1].needs_flush());
+        sync(&mut directory.logs[0]);
+        steps.push(directory.step());
+    }
+    assert_eq!(steps.iter().map(|step| step.durable[0].len()).collect::<Vec<_>>(), [1, 5, 7, 7, 13]);
+
+    let log = &mut directory.logs[0];
+    let later = batch(log.log_end_offset(), Compression::None, &[NOW], 10);
+    log.append_as_follower(&later, NOW + 1_000).expect("append the batch");
+    assert!(!log.needs_flush(), "a quiet log should return to the journal");
+    directory.commit();
+    steps.push(directory.step());
+    assert!(cut_power(&directory.disk, &steps, 1).1 > 0);
+}
+
+#[test]
+fn journal_grows_and_shrinks_with_the_number_of_logs() {
+    let mut directory = Directory::started();
+    for index in LOGS..512 {
+        directory.logs.push(open_log(&directory.disk, &directory.journal, index));
+        directory.append(index, 10);
+        sync(&mut directory.logs[index]);
+    }
+    (0..512).for_each(|index| drop(directory.append(index, 10)));
+    directory.commit();
+    directory.checkpoint();
+    assert_eq!(directory.journal.growth_bytes(), 3 * 3 * CHECKPOINT_BYTES);
+
+    // The header and 22 blocks take four times the usual size.
+    for index in 0..22 {
+        assert!(!directory.journal.needs_checkpoint());
+        directory.append(index, 10);
+        directory.commit();
+    }
+    assert!(directory.journal.needs_checkpoint());
+    assert_eq!(directory.after(CrashMode::KeepNone), directory.contents()[..LOGS]);
+    assert!(directory.journal.growth_bytes() > 0, "a replay still needs space for the sealed file");
+    assert!(directory.journal.fill_ratio() < 1.0);
+    directory.journal.set_max_bytes(CHECKPOINT_BYTES);
+    assert!(directory.journal.fill_ratio() >= 1.0, "the checkpoint must not pause while the journal has no room");
+    directory.checkpoint();
+    assert_eq!(directory.journal.growth_bytes(), 0);
 }
 
 #[test]

@@ -115,7 +115,7 @@ async fn prepare(
 ) -> Result<Deletion, ErrorCode> {
     let image = cx.broker.controller.cluster_image();
     let (partition, topic_id) = find(cx, &image, topic, index).await?;
-    let policy = partition.unlocked().await.config().cleanup_policy;
+    let policy = partition.read_config().await.cleanup_policy;
     if policy.compact && !policy.delete {
         return Err(ErrorCode::PolicyViolation);
     }

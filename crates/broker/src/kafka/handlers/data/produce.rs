@@ -301,13 +301,14 @@ async fn append_partition(
         .in_order(partitions.open(topic, index, Partitions::get_leader))
         .await
         .map_err(|e| reject(topics::deleted_topic_error(e, cx.version() >= FIRST_WITH_TOPIC_IDS), None))?;
-    let remember = |rejection: &ProduceRejection| remember_rejection(cx, &partition, records, rejection.error);
-    let mut config = cx.in_order(partition.unlocked()).await.config();
+    let mut config = cx.in_order(partition.read_config()).await;
     if config.write_state != WriteState::Writable && restored.is_empty() {
-        cx.in_order(Box::pin(restore::confirm_write_state(cx, params.deadline))).await.inspect_err(remember)?;
-        config = cx.in_order(partition.unlocked()).await.config();
+        let confirmed = cx.in_order(Box::pin(restore::confirm_write_state(cx, params.deadline))).await;
+        remember_rejection(cx, &partition, records, confirmed).await?;
+        config = cx.in_order(partition.read_config()).await;
     }
-    check_arrival(cx, partition.key).map_err(|error| reject(error, None)).inspect_err(remember)?;
+    let arrival = check_arrival(cx, partition.key).map_err(|error| reject(error, None));
+    remember_rejection(cx, &partition, records, arrival).await?;
     if !restored.is_empty() {
         if !records.is_empty() {
             return Err(reject(ErrorCode::InvalidRequest, Some("restored batches cannot accompany records".into())));
@@ -321,7 +322,8 @@ async fn append_partition(
     rules.max_decompressed_bytes = rules.max_decompressed_bytes.min(max_decompressed_bytes);
     rules.timestamp_before_max_ms = rules.timestamp_before_max_ms.saturating_add(cx.broker.env.clock.uncertainty_ms());
     let size = records.len();
-    let batch = validate::validate(records, &rules, now_ms).map_err(|e| invalid(&e)).inspect_err(remember)?;
+    let batch = validate::validate(records, &rules, now_ms).map_err(|e| invalid(&e));
+    let batch = remember_rejection(cx, &partition, records, batch).await?;
     if batch.header.is_transactional() && topic.partition(index).is_none() {
         // The partition was created after the transaction was prepared, so a failed verification would not be final.
         return Err(reject(ErrorCode::UnknownTopicOrPartition, None));
@@ -332,10 +334,8 @@ async fn append_partition(
     let admit = || cx.broker.producer_budget.admit(&cx.owner(), topic.name());
     let transaction = params.transaction.as_ref().map(|prepared| &prepared.transaction);
     let checks = ProducerChecks { admit: &admit, transaction, earliest_ms: cx.broker.env.clock.wall_ms() };
-    let appended = cx
-        .in_order(partitions.append(&partition, batch, acks, now_ms, params.deadline, checks))
-        .await
-        .map_err(|e| {
+    let appended =
+        cx.in_order(partitions.append(&partition, batch, acks, now_ms, params.deadline, checks)).await.map_err(|e| {
             if let (ProduceError::Transaction(error), Some(prepared)) = (&e, &params.transaction) {
                 return prepared.rejection(error, cx.version());
             }
@@ -345,8 +345,8 @@ async fn append_partition(
                 reject(if is_unknown_topic_id { ErrorCode::UnknownTopicId } else { e.code() }, Some(e.to_string()));
             let needs_leader_check = e.code() == ErrorCode::OutOfOrderSequenceNumber;
             ProduceRejection { leadership: needs_leader_check.then_some((partition.key, epoch)), ..rejection }
-        })
-        .inspect_err(remember)?;
+        });
+    let appended = remember_rejection(cx, &partition, records, appended).await?;
     cx.broker.metrics.record_produce(count as u64, size as u64);
     partition.traffic().record_produce(count as u64, size as u64);
     let response = PartitionProduceResponse::default()
@@ -365,14 +365,21 @@ async fn append_partition(
 }
 
 /// Keeps a producer's later batches behind a rejected one on every connection. As in Kafka, this includes an invalid
-/// transactional batch, which its producer may split and send again.
-fn remember_rejection(cx: &Context<'_>, partition: &Partition, records: &[u8], error: ErrorCode) {
-    if let Some(header) = BatchHeader::parse(records).filter(BatchHeader::has_producer_id)
+/// transactional batch, which its producer may split and send again. Returns `result` unchanged.
+async fn remember_rejection<T>(
+    cx: &Context<'_>,
+    partition: &Partition,
+    records: &[u8],
+    result: Result<T, ProduceRejection>,
+) -> Result<T, ProduceRejection> {
+    if let Err(ProduceRejection { error, .. }) = result
+        && let Some(header) = BatchHeader::parse(records).filter(BatchHeader::has_producer_id)
         && (header.is_transactional() || RETRIABLE_ERRORS.contains(&error))
     {
         let now_ms = cx.broker.env.clock.wall_ms();
-        partition.with_log(|log| log.record_rejection(&header, now_ms));
+        cx.in_order(partition.record_rejection(&header, now_ms)).await;
     }
+    result
 }
 
 /// Waits until the records are acknowledged as `acks` requires. `deadline` applies only when waiting for followers,

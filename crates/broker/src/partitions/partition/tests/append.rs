@@ -1,5 +1,8 @@
 //! Tests of the checks that depend on the origin of an append.
 
+use std::pin::pin;
+use std::task::{Context, Waker};
+
 use bytes::Bytes;
 
 use super::*;
@@ -56,4 +59,14 @@ fn follower_replicates_a_restoring_topic_and_survives_a_corrupt_batch() {
     assert_eq!(apply(&corrupt), NextFetch::BackOff);
     assert_eq!(partition.offsets().high_watermark, 1);
     assert!(!partition.log_dir.has_failed());
+}
+
+#[tokio::test]
+async fn produce_request_does_not_block_its_thread_while_the_state_is_locked() {
+    let fixture = Fixture::new("async");
+    let header = BatchHeader::parse(&batch_at(0)).expect("the batch header parses");
+    let mut cx = Context::from_waker(Waker::noop());
+    let _roll = fixture.partition.state.lock();
+    assert!(pin!(fixture.partition.read_config()).poll(&mut cx).is_pending());
+    assert!(pin!(fixture.partition.record_rejection(&header, 0)).poll(&mut cx).is_pending());
 }

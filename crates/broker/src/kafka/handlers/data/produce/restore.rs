@@ -64,7 +64,7 @@ pub(super) async fn append(
     (acks, deadline): (Acks, Instant),
 ) -> Result<PendingPartition, ProduceRejection> {
     let env = &cx.broker.env;
-    let config = partition.config();
+    let config = cx.in_order(partition.read_config()).await;
     // The partition checks this again, but only after the costly validation.
     if config.write_state != WriteState::Restoring {
         return Err(reject(ErrorCode::PolicyViolation, Some(ProduceError::NotRestoring.to_string())));
