@@ -67,7 +67,12 @@ impl Backlog {
 
     /// Returns whether to journal the last batch, which is part of an append of `append_bytes`.
     pub fn should_journal(&self, append_bytes: usize) -> bool {
-        self.exceeded_ms.is_none() && append_bytes <= MAX_BACKLOG_BYTES
+        !self.is_busy() && append_bytes <= MAX_BACKLOG_BYTES
+    }
+
+    /// Returns whether the backlog was large shortly before the last batch.
+    pub fn is_busy(&self) -> bool {
+        self.exceeded_ms.is_some()
     }
 }
 

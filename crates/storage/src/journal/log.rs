@@ -69,6 +69,11 @@ impl Log {
         self.covered_offset() < self.log_end_offset()
     }
 
+    /// Returns whether the last batch bypassed the journal because of the log's load.
+    pub fn is_busy(&self) -> bool {
+        self.journaled.as_ref().is_some_and(|journaled| journaled.backlog.is_busy())
+    }
+
     /// Returns the offset below which the log is durable once its pending commits have succeeded.
     fn covered_offset(&self) -> Offset {
         let mut covered = self.durable_offset();

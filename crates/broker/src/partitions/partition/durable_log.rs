@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_config::{FlushMode, TopicConfig};
 use chronik_env::fs::is_resource_exhausted;
@@ -17,10 +18,12 @@ use chronik_replication::LogState;
 use chronik_storage::compaction::CleanedSegment;
 use chronik_storage::producers::{Eviction, ProducerAccount};
 use chronik_storage::{AppendError, ChangeError, Log, LogOptions, RetentionResult, SegmentDeletion, SyncTicket};
+use tokio::time::Instant;
 use tracing::{debug, error, warn};
 
 use super::append_times::AppendTimes;
 use super::error::ProduceError;
+use super::pacing::SyncPacer;
 use crate::log_dir::LogDir;
 
 /// Maximum number of entries in `uncommitted_appends`. The limit is reached only if the high watermark stalls.
@@ -44,6 +47,7 @@ pub(crate) struct DurableLog {
     /// Whether a client's batch or a marker may start a segment. It is unset while an async thread appends.
     may_roll: bool,
     sync: SyncState,
+    pacer: SyncPacer,
     /// Whether the partition is in the queue of the journal committer.
     awaits_commit: bool,
     /// The error that all further appends fail with. It is set when the partition is deleted or closed, or its log
@@ -147,6 +151,7 @@ impl DurableLog {
             is_truncated: false,
             may_roll: true,
             sync: SyncState::Idle,
+            pacer: SyncPacer::default(),
             awaits_commit: false,
             rejection: None,
             ack_error: None,
@@ -402,6 +407,17 @@ impl DurableLog {
         self.log.checkpoint_epochs()
     }
 
+    /// Returns how long the next fsync should wait for more records. Only a busy log waits.
+    pub(super) fn sync_delay(&self) -> Duration {
+        let may_wait = self.is_busy() && !self.is_syncing() && self.awaits_sync();
+        if may_wait { self.pacer.delay(Instant::now(), self.appended_bytes) } else { Duration::ZERO }
+    }
+
+    /// Records whether a timer for [`DurableLog::sync_delay`] is running, and returns the previous value.
+    pub(super) fn set_sync_timer(&mut self, is_running: bool) -> bool {
+        std::mem::replace(&mut self.pacer.has_timer, is_running)
+    }
+
     /// Queues an fsync if none is queued or running and the log has unflushed data. Returns the pool that suits it.
     pub(super) fn queue_sync(&mut self) -> Option<Pool> {
         if self.is_syncing() || self.is_deleted() || self.dir.has_failed() {
@@ -417,8 +433,11 @@ impl DurableLog {
     /// Takes the queued fsync, if there is one. The caller must run it and call [`DurableLog::end_sync`].
     pub(super) fn begin_sync(&mut self) -> Option<SyncTicket> {
         match std::mem::replace(&mut self.sync, SyncState::Running) {
-            // A new ticket also covers the records that were appended while the fsync was queued.
-            SyncState::Queued(ticket) => Some(self.log.sync_ticket().unwrap_or(ticket)),
+            SyncState::Queued(ticket) => {
+                self.pacer.on_start(Instant::now(), self.appended_bytes);
+                // A new ticket also covers the records that were appended while the fsync was queued.
+                Some(self.log.sync_ticket().unwrap_or(ticket))
+            }
             other => {
                 self.sync = other;
                 None
@@ -430,6 +449,7 @@ impl DurableLog {
     pub(super) fn end_sync(&mut self, ticket: &SyncTicket, result: io::Result<()>) -> bool {
         assert!(matches!(self.sync, SyncState::Running), "no fsync of {:?} is running", self.name());
         self.sync = SyncState::Idle;
+        self.pacer.on_end(Instant::now());
         // If another log in the same directory has failed, nothing more may be acknowledged.
         let is_durable = result.is_ok() && self.check_dir();
         if is_durable {

@@ -19,6 +19,7 @@ mod delayed_produces;
 mod durable_log;
 mod error;
 mod marker_state;
+mod pacing;
 mod published;
 mod repair_state;
 mod role;

@@ -10,7 +10,7 @@ use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_replication::ReplicaHealth;
 use chronik_storage::Log;
 use parking_lot::MutexGuard;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::{Partition, State};
 use crate::log_dir::CommitListener;
@@ -51,6 +51,11 @@ impl Partition {
         if state.log.awaits_sync() || state.log.should_sync() {
             self.schedule_sync(&mut state);
         }
+    }
+
+    /// Returns how long a follower should wait before [`Partition::start_flush`], so that its next fetch is larger.
+    pub(crate) fn sync_delay(&self) -> Duration {
+        self.state.lock().log.sync_delay()
     }
 
     /// Waits until all appended records are durable if `flush.mode` is `sync`. A follower calls this before its next
@@ -172,7 +177,7 @@ impl Partition {
     /// fails the waiting produce requests instead.
     pub(super) fn make_durable(self: &Arc<Self>, state: &mut State) {
         if state.log.awaits_sync() || state.log.should_sync() {
-            self.schedule_sync(state);
+            self.schedule_paced_sync(state);
         }
         if state.log.queue_commit() {
             self.log_dir.committer().request(self.clone());
@@ -190,6 +195,25 @@ impl Partition {
             // The data directory is checked for failure after the attempt to queue the fsync, because it can fail at
             // any time. Otherwise a produce request could wait for an fsync that never runs.
             self.publish(state);
+        }
+    }
+
+    /// Schedules an fsync now, or after the log has had time to collect more records.
+    fn schedule_paced_sync(self: &Arc<Self>, state: &mut State) {
+        let delay = state.log.sync_delay();
+        if delay.is_zero() {
+            self.schedule_sync(state);
+        } else if !state.log.set_sync_timer(true) {
+            let partition = self.clone();
+            let timer = async move {
+                sleep(delay).await;
+                let retry = |state: &mut State| {
+                    state.log.set_sync_timer(false);
+                    partition.make_durable(state);
+                };
+                partition.state.with(retry).await;
+            };
+            self.log_dir.data_dir().tasks().spawn_on(self.key.index.0 as usize, Box::pin(timer));
         }
     }
 
@@ -211,7 +235,7 @@ impl Partition {
     /// appended meanwhile.
     fn run_queued_sync(self: &Arc<Self>, state: &mut MutexGuard<'_, State>) {
         if self.run_sync(state) && state.log.awaits_sync() {
-            self.schedule_sync(state);
+            self.schedule_paced_sync(state);
         }
     }
 

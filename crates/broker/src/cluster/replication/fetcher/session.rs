@@ -258,6 +258,8 @@ impl ReplicaFetchSession {
         }
 
         // All flushes are started before any is awaited, so that they run concurrently on the fsync threads.
+        let delay = appended.iter().map(|partition| partition.sync_delay()).min();
+        context.env.tasks.pause_thread(delay.unwrap_or_default());
         appended.iter().for_each(Partition::start_flush);
         appended.iter().for_each(Partition::wait_until_durable);
         // Session ID 0 means that the leader did not create a session, so the next request must be a full fetch too.

@@ -1,0 +1,70 @@
+//! Spaces the small fsyncs of a busy log, which would otherwise exhaust a disk's IOPS long before its bandwidth
+//! (`docs/decisions/storage.md`).
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The size in bytes from which an fsync starts at once.
+const FULL_SYNC_BYTES: u64 = 128 << 10;
+/// The interval between two smaller fsyncs, as a multiple of their mean duration. It is negligible on a fast disk, and
+/// grows if the disk throttles requests.
+const INTERVAL_FACTOR: u32 = 4;
+const MAX_INTERVAL: Duration = Duration::from_millis(8);
+/// The number of recent fsyncs that dominate the mean duration.
+const MEAN_WINDOW: u32 = 16;
+
+/// The recent fsyncs of one log. Sizes are totals of the bytes that were appended since the log was opened.
+#[derive(Default)]
+pub(super) struct SyncPacer {
+    /// When the last fsync started, and the size that it covered.
+    last: Option<(Instant, u64)>,
+    mean_duration: Duration,
+    /// Whether a timer will ask for the next fsync.
+    pub has_timer: bool,
+}
+
+impl SyncPacer {
+    pub fn on_start(&mut self, now: Instant, appended_bytes: u64) {
+        self.last = Some((now, appended_bytes));
+    }
+
+    pub fn on_end(&mut self, now: Instant) {
+        let duration = self.last.map_or(Duration::ZERO, |(started_at, _)| now - started_at);
+        self.mean_duration = (self.mean_duration * (MEAN_WINDOW - 1) + duration) / MEAN_WINDOW;
+    }
+
+    /// Returns how long the next fsync should wait for more records.
+    pub fn delay(&self, now: Instant, appended_bytes: u64) -> Duration {
+        let interval = MAX_INTERVAL.min(self.mean_duration * INTERVAL_FACTOR);
+        let last = self.last.filter(|(_, synced_bytes)| appended_bytes - synced_bytes < FULL_SYNC_BYTES);
+        last.map_or(Duration::ZERO, |(started_at, _)| interval.saturating_sub(now - started_at))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the delay in microseconds, rounded up, directly after many fsyncs that each took `sync_us`.
+    fn delay_us(sync_us: u64, new_bytes: u64) -> u128 {
+        let mut pacer = SyncPacer::default();
+        let mut now = Instant::now();
+        for _ in 0..500 {
+            pacer.on_start(now, 0);
+            now += Duration::from_micros(sync_us);
+            pacer.on_end(now);
+        }
+        pacer.delay(now, new_bytes).as_nanos().div_ceil(1_000)
+    }
+
+    #[test]
+    fn delay_is_short_on_a_fast_disk_and_absent_on_a_slow_one() {
+        assert_eq!([100, 1_000, 5_000, 8_000].map(|sync_us| delay_us(sync_us, 16 << 10)), [300, 3_000, 3_000, 0]);
+    }
+
+    #[test]
+    fn large_fsync_is_not_delayed() {
+        assert_eq!(delay_us(1_000, 128 << 10), 0);
+    }
+}
