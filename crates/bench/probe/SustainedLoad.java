@@ -60,7 +60,7 @@ public final class SustainedLoad {
         options.replace("warm_up_mb_per_s", "", options.get("mb_per_s"));
     }
 
-    private static void fail(Object cause) {
+    static void fail(Object cause) {
         System.err.println("error " + cause);
         Runtime.getRuntime().halt(1);
     }

@@ -60,6 +60,8 @@ pub struct NodeSetup {
     sync_delay_file: Option<PathBuf>,
     /// The directory of the cgroup that limits the disk of the broker.
     cgroup: Option<PathBuf>,
+    /// Settings that differ from the defaults, as `name=value`.
+    pub overrides: &'static [&'static str],
 }
 
 impl NodeSetup {
@@ -76,7 +78,8 @@ impl NodeSetup {
     /// Creates the data directories and picks the ports for a cluster of `count` nodes, with node IDs starting at 1.
     /// Each node uses one of `disks`. If that is empty, the nodes share the benchmark's directory.
     ///
-    /// # Errors Returns the same errors as [`NodeSetup::new`].
+    /// # Errors
+    /// Returns the same errors as [`NodeSetup::new`].
     pub fn cluster(
         tools: &Tools,
         broker: Broker,
@@ -110,8 +113,19 @@ impl NodeSetup {
         let data = TempDir::create(path.clone()).map_err(file_error(&path))?;
         let log = logs.join(format!("{broker}-{name}.log"));
         let cgroup = disk.and_then(Disk::cgroup).map(Path::to_owned);
-        let setup =
-            Self { broker, data, address, secondary, id, nodes, log, keystore: None, sync_delay_file: None, cgroup };
+        let setup = Self {
+            broker,
+            data,
+            address,
+            secondary,
+            id,
+            nodes,
+            log,
+            keystore: None,
+            sync_delay_file: None,
+            cgroup,
+            overrides: &[],
+        };
         if broker == Broker::Kafka {
             let settings = setup.kafka_settings_file();
             std::fs::write(&settings, setup.kafka_settings()).map_err(file_error(&settings))?;
@@ -215,10 +229,12 @@ impl NodeSetup {
         if self.broker == Broker::Kafka {
             command.arg("java").args(KAFKA_JVM_FLAGS).args(["-cp", &tools.kafka_class_path(), "kafka.Kafka"]);
             command.arg(self.kafka_settings_file());
+            command.args(self.overrides.iter().flat_map(|setting| ["--override", setting]));
             return command;
         }
         command.arg(tools.chronik(self.broker)).arg("start").arg("--data-dir").arg(self.data.path());
         command.args(["--http", &self.secondary.to_string()]);
+        command.args(self.overrides.iter().flat_map(|setting| ["--set", setting]));
         if let Some(keystore) = &self.keystore {
             let listeners = format!("listeners=PLAINTEXT://{},SSL://{}", self.address, self.tls_address());
             command.args(["--set", &listeners, "--set", "ssl.keystore.type=PEM"]);

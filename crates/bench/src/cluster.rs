@@ -55,8 +55,15 @@ impl Cluster {
     ///
     /// # Errors
     /// Returns the same errors as [`Cluster::launch`].
-    pub fn launch_on(bench: &Bench, broker: Broker, name: &str, disks: &[Disk]) -> Result<Self, MeasureError> {
-        Self::start(bench, broker, NodeSetup::cluster(&bench.tools, broker, name, disks.len(), disks)?)
+    pub fn launch_on(
+        bench: &Bench,
+        broker: Broker,
+        disks: &[Disk],
+        overrides: &'static [&'static str],
+    ) -> Result<Self, MeasureError> {
+        let mut setups = NodeSetup::cluster(&bench.tools, broker, "sustained", disks.len(), disks)?;
+        setups.iter_mut().for_each(|setup| setup.overrides = overrides);
+        Self::start(bench, broker, setups)
     }
 
     fn start(bench: &Bench, broker: Broker, setups: Vec<NodeSetup>) -> Result<Self, MeasureError> {

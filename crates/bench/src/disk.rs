@@ -55,6 +55,23 @@ impl Disk {
         self.cgroup.as_deref()
     }
 
+    /// Flushes the segment files and removes them from the page cache.
+    ///
+    /// # Errors
+    /// Fails if a command fails.
+    pub fn evict_segments(&self) -> io::Result<()> {
+        self.sync()?;
+        self.run(r#"find "$0" -name '*.log' -exec dd if={} iflag=nocache count=0 status=none ';'"#)
+    }
+
+    /// Discards everything that is not flushed, and mounts the file system again. Kill its broker first.
+    ///
+    /// # Errors
+    /// Fails if a command fails.
+    pub fn cut_power(&self) -> io::Result<()> {
+        self.run(r#"xfs_io -x -c shutdown "$0" && umount "$0" && mount -t xfs "/dev/$1" "$0""#)
+    }
+
     fn create(dir: &Path, id: u8, size_bytes: u64, is_limited: bool) -> io::Result<Self> {
         let name = format!("chronik-bench-{}-disk-{id}", std::process::id());
         let mount_point = dir.join(&name);
@@ -80,8 +97,13 @@ impl Disk {
 
     fn sync(&self) -> io::Result<()> {
         // Calling `syncfs` directly would keep the workspace from compiling on macOS.
-        let status = Command::new("sync").arg("--file-system").arg(&self.mount_point).status()?;
-        status.success().then_some(()).ok_or_else(|| io::Error::other(format!("cannot flush {}", self.device)))
+        self.run(r#"sync --file-system "$0""#)
+    }
+
+    /// Runs a shell command, in which `$0` is the mount point and `$1` is the name of the device.
+    fn run(&self, script: &str) -> io::Result<()> {
+        let status = Command::new("sh").args(["-c", script]).arg(&self.mount_point).arg(&self.device).status()?;
+        status.success().then_some(()).ok_or_else(|| io::Error::other(format!("`{script}` failed on {}", self.device)))
     }
 }
 

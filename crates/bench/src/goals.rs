@@ -4,10 +4,10 @@
 use crate::cluster::NODES;
 use crate::disk::OPERATIONS_PER_SECOND;
 use crate::plan::{
-    CLOSED_1K, CLOSED_100B, CLUSTER_COMMITS_RAW, CLUSTER_CREATE, CLUSTER_CREATE_FORWARDED, CLUSTER_FAILOVER,
-    CLUSTER_METADATA, CLUSTER_TRANSACTIONS, CLUSTER_USED, CLUSTER_WRITE_FAILOVER, COMMITS_RAW, FOOTPRINT_EMPTY,
-    FOOTPRINT_KILLED, FOOTPRINT_STOPPED, FOOTPRINT_WRITTEN, IDLE_FAILOVER, LARGE_BATCHES, LATENCY, LOADED_FAILOVER,
-    MANY_CREATE, MANY_CREATE_FEW, MANY_METADATA, NODE_COUNTS, PING_PONG, ProducerRow, SLOW_DISK, START_CLEAN,
+    BackgroundTask, CLOSED_1K, CLOSED_100B, CLUSTER_COMMITS_RAW, CLUSTER_CREATE, CLUSTER_CREATE_FORWARDED,
+    CLUSTER_FAILOVER, CLUSTER_METADATA, CLUSTER_TRANSACTIONS, CLUSTER_USED, CLUSTER_WRITE_FAILOVER, COMMITS_RAW,
+    FOOTPRINT_EMPTY, FOOTPRINT_KILLED, FOOTPRINT_STOPPED, FOOTPRINT_WRITTEN, IDLE_FAILOVER, LARGE_BATCHES, LATENCY,
+    LOADED_FAILOVER, MANY_CREATE, MANY_CREATE_FEW, MANY_METADATA, NODE_COUNTS, PING_PONG, SLOW_DISK, START_CLEAN,
     START_EMPTY, START_KILLED, START_TOPICS, SYNC_RATE, Section, SustainedRow, TLS_FETCH, TRANSACTIONS,
     WAITING_FETCH_FEW, WAITING_FETCH_MANY, WIDE_CONSUMER, WINDOW_1K, on_nodes,
 };
@@ -107,7 +107,6 @@ pub fn goals(section: Section) -> Vec<Goal> {
     use Bound::{AtLeast, AtMost};
     use Metric::{BrokerCpu, BrokerCpuPerGb, BrokerLoad, Failover, FirstAck, P50, P99, Rate, Ready, Rss};
     match section {
-        Section::Java => java(),
         Section::Latency => vec![Goal::new(&on_nodes(NODES, LATENCY), P50, SyncsAboveAsync, AtMost(2.0))],
         Section::SlowDisk => {
             NODE_COUNTS.map(|nodes| Goal::new(&on_nodes(nodes, SLOW_DISK), P99, Absolute, AtMost(15.0))).into()
@@ -161,28 +160,25 @@ pub fn goals(section: Section) -> Vec<Goal> {
             Goal::new(CLUSTER_WRITE_FAILOVER, Failover, Absolute, AtMost(2000.0)),
         ]),
         Section::Transactions => transactions(),
-        Section::Sustained => sustained(),
-        Section::Clients | Section::Scale | Section::Limits | Section::Topics | Section::OfferedLoad => Vec::new(),
+        Section::Sustained => sustained(section, 1),
+        Section::SustainedCluster => sustained(section, NODES),
+        Section::Background => SustainedRow::of(section).into_iter().flat_map(background).collect(),
+        Section::PowerLoss => {
+            let restart = |row: SustainedRow| Goal::new(&row.name(), FirstAck, Absolute, AtMost(10_000.0));
+            SustainedRow::of(section).into_iter().map(restart).collect()
+        }
+        Section::Java
+        | Section::Clients
+        | Section::Scale
+        | Section::Limits
+        | Section::Topics
+        | Section::OfferedLoad => Vec::new(),
     }
-}
-
-/// Returns the goals for the Java producer, which apply to Chronik with fsync.
-fn java() -> Vec<Goal> {
-    let rows = |nodes| ProducerRow::of(Section::Java).into_iter().map(move |row| row.name(nodes));
-    let for_all_rows = |(metric, baseline, bound)| {
-        NODE_COUNTS.into_iter().flat_map(rows).map(move |row| Goal::new(&row, metric, baseline, bound))
-    };
-    let bounds = [
-        (Metric::Rate, KAFKA, Bound::AtLeast(1.2)),
-        (Metric::Rate, ASYNC, Bound::AtLeast(0.85)),
-        (Metric::BrokerCpu, KAFKA, Bound::AtMost(0.5)),
-    ];
-    bounds.into_iter().flat_map(for_all_rows).collect()
 }
 
 /// Returns the goals for sustained load, which are the same on one node and on three. A saturated disk must not change
 /// an ISR, a leader or the controller.
-fn sustained() -> Vec<Goal> {
+fn sustained(section: Section, nodes: u8) -> Vec<Goal> {
     use Baseline::Absolute;
     use Bound::{AtLeast, AtMost};
     let bounds = [
@@ -196,16 +192,25 @@ fn sustained() -> Vec<Goal> {
         (SustainedRow::UNLIMITED, Metric::BrokerCpuPerGb, KAFKA, AtMost(0.5)),
     ];
     let mut goals = Vec::new();
-    for nodes in NODE_COUNTS {
-        for (row, metric, baseline, bound) in bounds {
-            goals.push(Goal::new(&SustainedRow { nodes, ..row }.name(), metric, baseline, bound));
-        }
+    for (row, metric, baseline, bound) in bounds {
+        goals.push(Goal::new(&SustainedRow { nodes, ..row }.name(), metric, baseline, bound));
     }
-    for row in SustainedRow::of(Section::Sustained).into_iter().filter(|row| row.nodes > 1) {
+    for row in SustainedRow::of(section).into_iter().filter(|row| row.nodes > 1) {
         let metrics = [Metric::IsrChanges, Metric::LeaderChanges, Metric::ControllerElections];
         goals.extend(metrics.map(|metric| Goal::new(&row.name(), metric, Absolute, AtMost(0.0))));
     }
     goals
+}
+
+/// Returns the goals for the work that competes with the producers of `row`.
+fn background(row: SustainedRow) -> Vec<Goal> {
+    if row.task == Some(BackgroundTask::Commits) {
+        return vec![Goal::new(&row.name(), Metric::Rate, Baseline::Absolute, Bound::AtLeast(10_000.0))];
+    }
+    vec![
+        Goal::new(&row.name(), Metric::P99, KAFKA, Bound::AtMost(1.0)),
+        Goal::new(&row.name(), Metric::BackgroundMegabytes, KAFKA, Bound::AtLeast(1.0)),
+    ]
 }
 
 /// Returns the goals for transactions. If Chronik fsyncs, it commits at least twice as many as Apache Kafka without

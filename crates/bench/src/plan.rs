@@ -62,10 +62,45 @@ pub struct SustainedRow {
     pub has_keys: bool,
     /// The total offered load, or `None` for full speed.
     pub mb_per_s: Option<u32>,
+    pub task: Option<BackgroundTask>,
+    /// Whether the node loses power at the end of the load, and only its restart is measured.
+    pub loses_power: bool,
+}
+
+/// Work that competes with the producers of a [`SustainedRow`]. `probe/BackgroundTask.java` implements it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum BackgroundTask {
+    /// A consumer reads records that are not in the page cache.
+    Backlog,
+    /// A new replica copies records that are not in the page cache.
+    Replica,
+    /// Retention and compaction run.
+    Cleanup,
+    /// Consumers commit offsets.
+    Commits,
+}
+
+impl BackgroundTask {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Backlog => "backlog",
+            Self::Replica => "replica",
+            Self::Cleanup => "cleanup",
+            Self::Commits => "commits",
+        }
+    }
 }
 
 impl SustainedRow {
-    pub const FULL_SPEED: Self = Self { nodes: 1, is_limited: true, partitions: 6, has_keys: false, mb_per_s: None };
+    pub const FULL_SPEED: Self = Self {
+        nodes: 1,
+        is_limited: true,
+        partitions: 6,
+        has_keys: false,
+        mb_per_s: None,
+        task: None,
+        loses_power: false,
+    };
     pub const PACED: Self = Self { mb_per_s: Some(82), ..Self::FULL_SPEED };
     pub const KEYED: Self = Self { partitions: 1_000, has_keys: true, ..Self::FULL_SPEED };
     pub const KEYED_PACED: Self = Self { mb_per_s: Some(20), ..Self::KEYED };
@@ -73,14 +108,17 @@ impl SustainedRow {
 
     /// Returns the sustained benchmarks of `section`.
     pub fn of(section: Section) -> Vec<Self> {
+        use BackgroundTask::{Backlog, Cleanup, Commits, Replica};
+        let rows = [Self::FULL_SPEED, Self::PACED, Self::KEYED_PACED, Self::KEYED, Self::UNLIMITED];
+        let at_rate = |rate| Self { mb_per_s: Some(rate), ..Self::FULL_SPEED };
         match section {
-            Section::Sustained => {
-                let rows = [Self::FULL_SPEED, Self::PACED, Self::KEYED_PACED, Self::KEYED, Self::UNLIMITED];
-                NODE_COUNTS.into_iter().flat_map(|nodes| rows.map(|row| Self { nodes, ..row })).collect()
-            }
-            Section::OfferedLoad => {
-                [20, 40, 60, 80, 100, 120].map(|rate| Self { mb_per_s: Some(rate), ..Self::FULL_SPEED }).into()
-            }
+            Section::Sustained => rows.into(),
+            Section::SustainedCluster => rows.map(|row| Self { nodes: NODES, ..row }).into(),
+            Section::OfferedLoad => [20, 50, 80, 110].map(at_rate).into(),
+            Section::Background => [(1, Backlog), (1, Cleanup), (NODES, Replica), (NODES, Commits)]
+                .map(|(nodes, task)| Self { nodes, task: Some(task), ..at_rate(20) })
+                .into(),
+            Section::PowerLoss => [Self::PACED, Self::KEYED_PACED].map(|row| Self { loses_power: true, ..row }).into(),
             _ => Vec::new(),
         }
     }
@@ -89,7 +127,9 @@ impl SustainedRow {
         let disk = if self.is_limited { "limited" } else { "unlimited" };
         let partitions = counted(self.partitions, if self.has_keys { "keyed partition" } else { "partition" });
         let load = self.mb_per_s.map_or_else(|| "full speed".to_owned(), |rate| format!("{rate} MB/s"));
-        on_nodes(self.nodes, &format!("{disk} disk, {partitions}, {load}"))
+        let event = self.task.map(BackgroundTask::name).or(self.loses_power.then_some("power loss"));
+        let event = event.map(|name| format!("{name}, ")).unwrap_or_default();
+        on_nodes(self.nodes, &format!("{event}{disk} disk, {partitions}, {load}"))
     }
 }
 
@@ -253,7 +293,10 @@ pub enum Section {
     Cluster,
     Transactions,
     Sustained,
+    SustainedCluster,
     OfferedLoad,
+    Background,
+    PowerLoss,
 }
 
 impl Section {
@@ -273,7 +316,10 @@ impl Section {
             Self::Cluster => "cluster",
             Self::Transactions => "transactions",
             Self::Sustained => "sustained",
+            Self::SustainedCluster => "sustained-cluster",
             Self::OfferedLoad => "offered-load",
+            Self::Background => "background",
+            Self::PowerLoss => "power-loss",
         }
     }
 }

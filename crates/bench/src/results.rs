@@ -14,6 +14,8 @@ pub enum Metric {
     Megabytes,
     /// Payload throughput until the last acknowledgment, in a benchmark whose `Megabytes` includes the final flush.
     AckedMegabytes,
+    /// The speed of the work that competes with the producers, in MB per second.
+    BackgroundMegabytes,
     /// Bytes written to a node's device for each byte of record values, averaged over the nodes.
     WriteAmplification,
     /// Write operations per second on a node's device, averaged over the nodes.
@@ -63,6 +65,7 @@ impl Metric {
             Self::Rate => "per s",
             Self::Megabytes => "MB/s",
             Self::AckedMegabytes => "acknowledged MB/s",
+            Self::BackgroundMegabytes => "background MB/s",
             Self::WriteAmplification => "device bytes/record byte",
             Self::DeviceWrites => "device writes/s",
             Self::IsrChanges => "ISR changes",

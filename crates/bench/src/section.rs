@@ -28,7 +28,7 @@ use crate::plan::Section;
 /// Sections that share their brokers, and the function that runs the selected ones.
 type Runner = (&'static [Section], fn(&mut Bench));
 
-const RUNNERS: [Runner; 15] = [
+const RUNNERS: [Runner; 18] = [
     (&producers::SECTIONS, producers::run),
     (&[Section::SlowDisk], slow_disk::run),
     (&[Section::WideConsumer], wide_consumer::run),
@@ -43,7 +43,10 @@ const RUNNERS: [Runner; 15] = [
     (&[Section::Cluster], cluster::run),
     (&[Section::Transactions], transactions::run),
     (&[Section::Sustained], sustained::run),
+    (&[Section::SustainedCluster], sustained::run),
     (&[Section::OfferedLoad], sustained::run),
+    (&[Section::Background], sustained::run),
+    (&[Section::PowerLoss], sustained::run),
 ];
 
 /// Runs the groups of benchmarks that `--sections` selects. A failed measurement is recorded and does not stop the run.

@@ -15,7 +15,10 @@ use crate::subject::Broker;
 const RDKAFKA_SYS_VERSION: &str = "4.10.0";
 const KAFKA_VERSION: &str = "4.3.1";
 const PROBE_SOURCE: &str = include_str!("../probe/probe.c");
-const SUSTAINED_LOAD_SOURCE: &str = include_str!("../probe/SustainedLoad.java");
+const JAVA_SOURCES: [(&str, &str); 2] = [
+    ("SustainedLoad.java", include_str!("../probe/SustainedLoad.java")),
+    ("BackgroundTask.java", include_str!("../probe/BackgroundTask.java")),
+];
 const SHIM_SOURCE: &str = include_str!("../../../tests/system/harness/shim.c");
 /// Timeout for one download or build step. Building librdkafka on one busy core takes about a minute.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(1200);
@@ -110,22 +113,22 @@ impl Tools {
         }
     }
 
-    /// Compiles `probe/SustainedLoad.java` against Apache Kafka's jars, and returns the program.
+    /// Compiles `probe/*.java` against Apache Kafka's jars, and returns a program whose first argument is the class.
     ///
     /// # Errors
     /// Fails if the download or the compiler fails.
     pub fn prepare_sustained_load(&self) -> Result<ClientProgram, PrepareError> {
         self.prepare_kafka()?;
         let classes = self.root.join("sustained-load");
-        let source = classes.join("SustainedLoad.java");
         make_directory(&classes)?;
-        write(&source, SUSTAINED_LOAD_SOURCE)?;
+        JAVA_SOURCES.iter().try_for_each(|(name, source)| write(&classes.join(name), source))?;
+        let sources = JAVA_SOURCES.map(|(name, _)| classes.join(name));
         let class_path = format!("{}:{}", classes.display(), self.kafka_class_path());
-        self.run_step(Command::new("javac").args(["-proc:none", "-cp", &class_path]).arg(&source))?;
+        self.run_step(Command::new("javac").args(["-proc:none", "-cp", &class_path]).args(sources))?;
 
         // The serial collector has no background threads that compete with the brokers.
-        let arguments = ["-XX:+UseSerialGC", "-Xms1g", "-Xmx1g", "-cp", &class_path, "SustainedLoad"];
-        Ok(ClientProgram::new("SustainedLoad", Path::new("java")).with_arguments(&arguments))
+        let arguments = ["-XX:+UseSerialGC", "-Xms1g", "-Xmx1g", "-cp", &class_path];
+        Ok(ClientProgram::new("the Java load", Path::new("java")).with_arguments(&arguments))
     }
 
     /// Copies a Chronik binary. Every build runs from a new copy, because the state of the page cache changes the

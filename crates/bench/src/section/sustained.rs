@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use crate::bench::{Bench, MeasureError};
 use crate::cluster::Cluster;
 use crate::disk::{self, Disk};
-use crate::plan::SustainedRow;
+use crate::plan::{BackgroundTask, SustainedRow};
 use crate::program::{ClientProgram, RunningProgram};
 use crate::results::{Metric, Samples};
 use crate::subject::Broker;
@@ -22,6 +22,10 @@ const PHASE_TIMEOUT: Duration = Duration::from_secs(600);
 const WARM_UP_MB_PER_S: u32 = 50;
 /// Interval between Metadata requests. A leader or ISR change that is reverted sooner may not be counted.
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
+/// Settings that make retention and compaction start during the measurement.
+const CLEANUP_SETTINGS: &[&str] = &["log.retention.check.interval.ms=5000", "log.cleaner.backoff.ms=1000"];
+/// The read-back accepts only values of this size.
+const ONE_RECORD: Batch = Batch { records: 1, value_bytes: 1024 };
 
 /// The number of times that a partition's leader or the size of its ISR changed, summed over all partitions.
 #[derive(Debug, Default, PartialEq)]
@@ -59,18 +63,21 @@ pub fn run(bench: &mut Bench) {
 
 fn run_row(bench: &Bench, program: &ClientProgram, broker: Broker, row: SustainedRow) -> Result<Samples, MeasureError> {
     let disks = Disk::create_all(bench.tools.root(), row.nodes, row.is_limited)?;
-    let cluster = Cluster::launch_on(bench, broker, "sustained", &disks)?;
+    let overrides = if row.task == Some(BackgroundTask::Cleanup) { CLEANUP_SETTINGS } else { &[] };
+    let mut cluster = Cluster::launch_on(bench, broker, &disks, overrides)?;
     let mut topic = Topic::create(bench, &cluster, row.partitions)?;
-    // This waits for every leader. The read-back accepts only values of this size.
-    topic.write(topic.partitions.clone(), Batch { records: 1, value_bytes: 1024 })?;
+    // This waits for every leader.
+    topic.write(topic.partitions.clone(), ONE_RECORD)?;
+    let task = row.task.map(|task| prepare_task(bench, program, &cluster, &disks, task)).transpose()?;
     let producers = warm_up(bench, program, &cluster, &topic.name, row)?;
 
-    let load = || measure(bench, &cluster, &disks, producers);
-    let (samples, acked) = if row.nodes == 1 {
-        load()?
+    let (samples, acked) = if row.loses_power {
+        measure_restart(bench, &mut cluster, &disks[0], &mut topic, producers)?
+    } else if row.nodes == 1 {
+        measure(bench, &cluster, &disks, producers, task)?
     } else {
         let first_epoch = cluster.connect_to(0)?.quorum()?.epoch;
-        let (result, changes) = watch_partitions(&topic, load);
+        let (result, changes) = watch_partitions(&topic, || measure(bench, &cluster, &disks, producers, task));
         let (mut samples, acked) = result?;
         samples.extend([
             (Metric::IsrChanges, changes.isrs as f64),
@@ -80,9 +87,28 @@ fn run_row(bench: &Bench, program: &ClientProgram, broker: Broker, row: Sustaine
         (samples, acked)
     };
 
-    let records = format!("records={}", topic.acked + acked);
-    program.start(&["read", &cluster.target().bootstrap, &topic.name, &records])?.wait_for("read", PHASE_TIMEOUT)?;
+    // Without fsync, a power loss is expected to lose acknowledged records.
+    if !row.loses_power || broker == Broker::ChronikSync {
+        let records = format!("records={}", topic.acked + acked);
+        let reader = program.start(&["SustainedLoad", "read", &cluster.target().bootstrap, &topic.name, &records])?;
+        reader.wait_for("read", PHASE_TIMEOUT)?;
+    }
     Ok(samples)
+}
+
+/// Returns the program of `task`, which is ready to start, and the metric of its rate.
+fn prepare_task(
+    bench: &Bench,
+    program: &ClientProgram,
+    cluster: &Cluster,
+    disks: &[Disk],
+    task: BackgroundTask,
+) -> Result<(RunningProgram, Metric), MeasureError> {
+    let seconds = bench.plan.sustained_duration.as_secs().to_string();
+    let running = program.start(&["BackgroundTask", task.name(), &cluster.target().bootstrap, &seconds])?;
+    running.wait_for("ready", PHASE_TIMEOUT)?;
+    disks.iter().try_for_each(Disk::evict_segments)?;
+    Ok((running, if task == BackgroundTask::Commits { Metric::Rate } else { Metric::BackgroundMegabytes }))
 }
 
 /// Starts the producers, and returns when they have warmed up themselves and the brokers.
@@ -95,6 +121,7 @@ fn warm_up(
 ) -> Result<RunningProgram, MeasureError> {
     let periods = if cluster.broker() == Broker::Kafka { u64::from(row.nodes) } else { 1 };
     let producers = program.start(&[
+        "SustainedLoad",
         "produce",
         &cluster.target().bootstrap,
         topic,
@@ -116,6 +143,7 @@ fn measure(
     cluster: &Cluster,
     disks: &[Disk],
     mut producers: RunningProgram,
+    mut task: Option<(RunningProgram, Metric)>,
 ) -> Result<(Samples, u64), MeasureError> {
     let target = cluster.target();
     let before = disk::flush(disks)?;
@@ -123,6 +151,7 @@ fn measure(
     let start = Instant::now();
 
     producers.send("start")?;
+    task.iter_mut().try_for_each(|(task, _)| task.send("start"))?;
     let (produced, _) = producers.wait_for("produced", PHASE_TIMEOUT)?;
     let after = disk::flush(disks)?;
     let seconds = start.elapsed().as_secs_f64();
@@ -130,7 +159,7 @@ fn measure(
 
     let bytes = produced.number("bytes")?;
     let nodes = disks.len() as f64;
-    let samples = vec![
+    let mut samples = vec![
         (Metric::Megabytes, bytes / 1e6 / seconds),
         (Metric::AckedMegabytes, produced.number("mb_per_s")?),
         (Metric::P50, produced.number("p50_ms")?),
@@ -139,7 +168,30 @@ fn measure(
         (Metric::WriteAmplification, (after.bytes - before.bytes) / nodes / bytes),
         (Metric::DeviceWrites, (after.operations - before.operations) / nodes / seconds),
     ];
+    if let Some((task, metric)) = task {
+        samples.push((metric, task.wait_for("finished", PHASE_TIMEOUT)?.0.number("rate")?));
+    }
     Ok((samples, produced.number("total")? as u64))
+}
+
+/// Cuts the power when the load ends, and measures the time from the launch until every partition has accepted a
+/// record. Returns the same values as [`measure`].
+fn measure_restart(
+    bench: &Bench,
+    cluster: &mut Cluster,
+    disk: &Disk,
+    topic: &mut Topic,
+    mut producers: RunningProgram,
+) -> Result<(Samples, u64), MeasureError> {
+    producers.send("start")?;
+    let (produced, _) = producers.wait_for("produced", PHASE_TIMEOUT)?;
+    cluster.kill(0);
+    disk.cut_power()?;
+
+    let launched_at = Instant::now();
+    cluster.restart(bench, 0)?;
+    topic.write(topic.partitions.clone(), ONE_RECORD)?;
+    Ok((vec![(Metric::FirstAck, launched_at.elapsed().as_secs_f64() * 1e3)], produced.number("total")? as u64))
 }
 
 /// Calls `load`, and meanwhile polls the metadata of `topic` on the first node that responds.
@@ -176,12 +228,14 @@ impl PartitionChanges {
 
 #[cfg(test)]
 mod tests {
+    use clap::ValueEnum;
+
     use super::*;
     use crate::plan::Section;
 
     #[test]
     fn name_of_a_row_selects_only_that_row() {
-        let rows = [Section::Sustained, Section::OfferedLoad].into_iter().flat_map(SustainedRow::of);
+        let rows = Section::value_variants().iter().copied().flat_map(SustainedRow::of);
         let names: Vec<_> = rows.map(SustainedRow::name).collect();
         for name in &names {
             assert_eq!(names.iter().filter(|other| other.contains(name.as_str())).count(), 1, "{name}");

@@ -1,0 +1,185 @@
+// Work that competes with the producers of SustainedLoad.java.
+//
+//   backlog|replica|cleanup|commits BOOTSTRAP SECONDS
+//
+// Prepares an amount of work in proportion to SECONDS, prints "ready", and waits for a line on stdin. Then does the
+// work, and prints "finished" with its rate in MB/s or commits/s.
+
+import java.nio.ByteBuffer;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.SplittableRandom;
+import java.util.concurrent.Callable;
+import java.util.concurrent.locks.LockSupport;
+import java.util.stream.IntStream;
+import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.AlterConfigOp;
+import org.apache.kafka.clients.admin.ConfigEntry;
+import org.apache.kafka.clients.admin.NewPartitionReassignment;
+import org.apache.kafka.clients.admin.NewTopic;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.config.ConfigResource;
+import org.apache.kafka.common.serialization.ByteArraySerializer;
+import org.apache.kafka.common.serialization.ByteBufferDeserializer;
+import org.apache.kafka.common.serialization.LongSerializer;
+
+public final class BackgroundTask {
+    private static final int VALUE_BYTES = 1024;
+    private static final int RECORDS_PER_SECOND = 40_000;
+    private static final int GROUPS = 50;
+    /** Slightly above the required 10,000, because the measured rate cannot exceed the offered one. */
+    private static final int COMMITS_PER_SECOND = 10_500;
+
+    private final String bootstrap;
+    private final int seconds;
+    private final long records;
+    private final Admin admin;
+
+    public static void main(String[] args) throws Exception {
+        Thread.setDefaultUncaughtExceptionHandler((thread, error) -> SustainedLoad.fail(error));
+        var task = new BackgroundTask(args[1], Integer.parseInt(args[2]));
+        Callable<Double> work = switch (args[0]) {
+            case "backlog" -> task.prepareBacklog();
+            case "replica" -> task.prepareReplica();
+            case "cleanup" -> task.prepareCleanup();
+            case "commits" -> task.prepareCommits();
+            default -> throw new IllegalArgumentException("unknown task " + args[0]);
+        };
+        System.out.println("ready");
+        if (System.in.read() < 0) SustainedLoad.fail("stdin was closed");
+
+        long start = System.nanoTime();
+        double amount = work.call();
+        System.out.println("finished rate=" + amount / ((System.nanoTime() - start) / 1e9));
+    }
+
+    private BackgroundTask(String bootstrap, int seconds) {
+        this.bootstrap = bootstrap;
+        this.seconds = seconds;
+        records = (long) RECORDS_PER_SECOND * seconds;
+        admin = Admin.create(Map.of("bootstrap.servers", bootstrap));
+    }
+
+    private Callable<Double> prepareBacklog() throws Exception {
+        var consumer = consumer("backlog");
+        consumer.assign(fill("backlog", 6, records, Map.of()));
+        return () -> {
+            for (long read = 0; read < records;) read += consumer.poll(Duration.ofSeconds(1)).count();
+            return megabytes();
+        };
+    }
+
+    private Callable<Double> prepareReplica() throws Exception {
+        var moves = new HashMap<TopicPartition, Optional<NewPartitionReassignment>>();
+        for (var partition : fill("replica", 6, records, Map.of())) {
+            moves.put(partition, Optional.of(new NewPartitionReassignment(List.of(1, 2))));
+        }
+        return () -> {
+            admin.alterPartitionReassignments(moves).all().get();
+            while (!admin.listPartitionReassignments().reassignments().get().isEmpty()) Thread.sleep(200);
+            return megabytes();
+        };
+    }
+
+    /** Compaction removes half of one topic, and retention all of another. */
+    private Callable<Double> prepareCleanup() throws Exception {
+        long topicBytes = records / 2 * VALUE_BYTES;
+        var config = Map.of("segment.bytes", Long.toString(topicBytes / 16));
+        var compacted = fill("compacted", 1, records / 2, config).get(0);
+        var expired = fill("expired", 1, records / 2, config).get(0);
+        return () -> {
+            set("compacted", "cleanup.policy", "compact");
+            set("expired", "retention.ms", "1");
+            while (size(compacted) > 0.56 * topicBytes || size(expired) > 0.1 * topicBytes) Thread.sleep(200);
+            return megabytes();
+        };
+    }
+
+    private Callable<Double> prepareCommits() throws Exception {
+        var partition = fill("committed", 1, 1, Map.of()).get(0);
+        var consumers = new ArrayList<KafkaConsumer<ByteBuffer, ByteBuffer>>();
+        for (int i = 0; i < GROUPS; i++) {
+            consumers.add(consumer("group-" + i));
+            consumers.get(i).commitSync(Map.of(partition, new OffsetAndMetadata(0)));
+        }
+        commit(consumers, partition, seconds / 2.0);
+        return () -> commit(consumers, partition, seconds);
+    }
+
+    /** Commits at a fixed rate, verifies the last offset of each group, and returns the number of commits. */
+    private static double commit(
+            List<KafkaConsumer<ByteBuffer, ByteBuffer>> consumers, TopicPartition partition, double seconds) {
+        long start = System.nanoTime();
+        long round = 0;
+        while (System.nanoTime() - start < seconds * 1e9) {
+            LockSupport.parkNanos(start + round * GROUPS * 1_000_000_000 / COMMITS_PER_SECOND - System.nanoTime());
+            var offsets = Map.of(partition, new OffsetAndMetadata(++round));
+            for (var consumer : consumers) {
+                consumer.commitAsync(offsets, (committed, error) -> {
+                    if (error != null) SustainedLoad.fail(error);
+                });
+            }
+            // Waiting for the outstanding commits keeps them from timing out in the client if the brokers are too slow.
+            if (round % 100 == 0) consumers.forEach(consumer -> consumer.commitSync(Map.of()));
+        }
+        for (var consumer : consumers) {
+            consumer.commitSync(Map.of());
+            long offset = consumer.committed(Set.of(partition)).get(partition).offset();
+            if (offset != round) SustainedLoad.fail("read the committed offset " + offset + " instead of " + round);
+        }
+        return round * GROUPS;
+    }
+
+    /** Creates a topic on node 1, and writes two records for each key. */
+    private List<TopicPartition> fill(String topic, int partitions, long count, Map<String, String> topicConfig)
+            throws Exception {
+        var replicas = new HashMap<Integer, List<Integer>>();
+        for (int i = 0; i < partitions; i++) replicas.put(i, List.of(1));
+        admin.createTopics(List.of(new NewTopic(topic, replicas).configs(topicConfig))).all().get();
+
+        byte[] value = new byte[VALUE_BYTES];
+        new SplittableRandom(1).nextBytes(value);
+        Map<String, Object> config = Map.of("bootstrap.servers", bootstrap, "batch.size", 128 << 10);
+        try (var producer = new KafkaProducer<>(config, new LongSerializer(), new ByteArraySerializer())) {
+            for (long i = 0; i < count; i++) {
+                var sent = producer.send(new ProducerRecord<>(topic, (int) (i % partitions), i / 2, value),
+                    (metadata, error) -> {
+                        if (error != null) SustainedLoad.fail(error);
+                    });
+                // This waits until each partition's leader is ready.
+                if (i < partitions) sent.get();
+            }
+        }
+        return IntStream.range(0, partitions).mapToObj(i -> new TopicPartition(topic, i)).toList();
+    }
+
+    private KafkaConsumer<ByteBuffer, ByteBuffer> consumer(String group) {
+        Map<String, Object> config = Map.of("bootstrap.servers", bootstrap, "group.id", group,
+            "enable.auto.commit", false, "auto.offset.reset", "earliest");
+        return new KafkaConsumer<>(config, new ByteBufferDeserializer(), new ByteBufferDeserializer());
+    }
+
+    private void set(String topic, String name, String value) throws Exception {
+        var resource = new ConfigResource(ConfigResource.Type.TOPIC, topic);
+        var change = new AlterConfigOp(new ConfigEntry(name, value), AlterConfigOp.OpType.SET);
+        admin.incrementalAlterConfigs(Map.of(resource, List.of(change))).all().get();
+    }
+
+    private long size(TopicPartition partition) throws Exception {
+        var directories = admin.describeLogDirs(List.of(1)).allDescriptions().get().get(1);
+        return directories.values().iterator().next().replicaInfos().get(partition).size();
+    }
+
+    private double megabytes() {
+        return records * VALUE_BYTES / 1e6;
+    }
+}
