@@ -423,7 +423,8 @@ impl Compaction {
                 match kept {
                     BatchRetention::Whole => output.push(header, batch)?,
                     BatchRetention::Part(part) => {
-                        let header = BatchHeader::parse(&part).ok_or(io::Error::from(io::ErrorKind::InvalidData))?;
+                        let header =
+                            BatchHeader::parse(&part).ok_or(CompactionError::Io(io::ErrorKind::InvalidData.into()))?;
                         output.push(&header, &part)?;
                     }
                     BatchRetention::Nothing => {
@@ -536,7 +537,7 @@ impl Compaction {
             match visit(&header, scan.batch(position, size)?) {
                 Ok(ControlFlow::Continue(())) => {}
                 Ok(flow) => return Ok(flow),
-                Err(BatchError::Io(error)) => return Err(error.into()),
+                Err(BatchError::Output(error)) => return Err(error),
                 Err(BatchError::Records(_)) => return report_corruption(position, header.base_offset),
             }
         }
@@ -565,7 +566,7 @@ enum BatchRetention {
 #[derive(Debug, thiserror::Error)]
 enum BatchError {
     #[error(transparent)]
-    Io(#[from] io::Error),
+    Output(#[from] CompactionError),
     #[error(transparent)]
     Records(#[from] RecordsError),
 }

@@ -8,10 +8,12 @@ use chronik_env::block::BlockPool;
 use chronik_env::fs::{Disk, OpenMode, read_exact_at};
 use chronik_env::sim_disk::{DiskCall, Failure, FaultRule, Op, SimDisk};
 use chronik_protocol::batch::{BatchHeader, Compression, HEADER_LEN};
+use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::{AppendError, ChangeError, FileCache, LastShutdown, Log, LogOptions, ReadError, RetentionResult};
 
 use crate::common::*;
+use crate::compaction::compaction_options;
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
@@ -729,4 +731,26 @@ fn directory_open_failure_does_not_fail_log() {
     assert_eq!(log_names(&disk).len(), 2, "no segment should be deleted");
     assert_eq!(log.apply_retention(NOW, Offset(2)).expect("apply retention").removed_segments, 2);
     assert_eq!((disk.pending_fault_rules(), log.is_failed()), (0, false));
+}
+
+#[test]
+fn compaction_flushes_a_large_segment_in_small_steps() {
+    let disk = disk();
+    let options = LogOptions { segment_bytes: 5 << 20, ..LogOptions::default() };
+    let (mut log, _) = open(&disk, &options, with_recovery_point(0), LastShutdown::Clean);
+    for key in 0..60_u8 {
+        let mut builder = BatchBuilder::new().base_offset(log.log_end_offset()).leader_epoch(LeaderEpoch(0));
+        builder.push(NOW, Some(&[key.max(1)]), Some(&vec![0; 100_000]), &[]);
+        append_bytes(&mut log, &builder.build().expect("build the batch"));
+    }
+    sync(&mut log);
+    disk.record();
+    let planned = log.plan_compaction(Offset(0), log.log_end_offset(), compaction_options(), NOW);
+    let compaction = planned.expect("plan compaction").expect("compaction should be due");
+    compaction.run(&|| true, |cleaned| log.replace_segments(cleaned)).expect("run compaction");
+
+    let history = disk.history();
+    let size = |op: &Op| if let Op::Write { data, .. } = op { data.len() } else { 0 };
+    let steps = history.ops().split(|op| matches!(op, Op::SyncData { .. }));
+    assert_eq!(steps.map(|ops| ops.iter().map(size).sum::<usize>() >> 20).max(), Some(1));
 }
