@@ -427,6 +427,7 @@ impl DurableLog {
         // An fsync that no acknowledgment waits for can cover whole segments, so appends must not queue behind it.
         let pool = if ticket.has_new_segment() && self.awaits_sync() { Pool::NewSegments } else { Pool::Sync };
         self.sync = SyncState::Queued(ticket);
+        self.pacer.queued_at = Some(Instant::now());
         Some(pool)
     }
 
@@ -434,7 +435,7 @@ impl DurableLog {
     pub(super) fn begin_sync(&mut self) -> Option<SyncTicket> {
         match std::mem::replace(&mut self.sync, SyncState::Running) {
             SyncState::Queued(ticket) => {
-                self.pacer.on_start(Instant::now(), self.appended_bytes);
+                self.pacer.covered_bytes = self.appended_bytes;
                 // A new ticket also covers the records that were appended while the fsync was queued.
                 Some(self.log.sync_ticket().unwrap_or(ticket))
             }

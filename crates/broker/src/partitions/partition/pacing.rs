@@ -17,28 +17,26 @@ const MEAN_WINDOW: u32 = 16;
 /// The recent fsyncs of one log. Sizes are totals of the bytes that were appended since the log was opened.
 #[derive(Default)]
 pub(super) struct SyncPacer {
-    /// When the last fsync started, and the size that it covered.
-    last: Option<(Instant, u64)>,
+    /// When the last fsync was queued. Its duration includes the wait for a thread.
+    pub queued_at: Option<Instant>,
+    /// The size that the last fsync covered.
+    pub covered_bytes: u64,
     mean_duration: Duration,
     /// Whether a timer will ask for the next fsync.
     pub has_timer: bool,
 }
 
 impl SyncPacer {
-    pub fn on_start(&mut self, now: Instant, appended_bytes: u64) {
-        self.last = Some((now, appended_bytes));
-    }
-
     pub fn on_end(&mut self, now: Instant) {
-        let duration = self.last.map_or(Duration::ZERO, |(started_at, _)| now - started_at);
+        let duration = self.queued_at.map_or(Duration::ZERO, |queued_at| now - queued_at);
         self.mean_duration = (self.mean_duration * (MEAN_WINDOW - 1) + duration) / MEAN_WINDOW;
     }
 
     /// Returns how long the next fsync should wait for more records.
     pub fn delay(&self, now: Instant, appended_bytes: u64) -> Duration {
         let interval = MAX_INTERVAL.min(self.mean_duration * INTERVAL_FACTOR);
-        let last = self.last.filter(|(_, synced_bytes)| appended_bytes - synced_bytes < FULL_SYNC_BYTES);
-        last.map_or(Duration::ZERO, |(started_at, _)| interval.saturating_sub(now - started_at))
+        let last = self.queued_at.filter(|_| appended_bytes - self.covered_bytes < FULL_SYNC_BYTES);
+        last.map_or(Duration::ZERO, |queued_at| interval.saturating_sub(now - queued_at))
     }
 }
 
@@ -51,7 +49,7 @@ mod tests {
         let mut pacer = SyncPacer::default();
         let mut now = Instant::now();
         for _ in 0..500 {
-            pacer.on_start(now, 0);
+            pacer.queued_at = Some(now);
             now += Duration::from_micros(sync_us);
             pacer.on_end(now);
         }

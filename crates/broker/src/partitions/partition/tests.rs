@@ -47,12 +47,12 @@ impl Tasks for ManualSyncs {
         1
     }
 
-    fn spawn_on(&self, _worker: usize, _future: BoxFuture<'static, ()>) {
-        unreachable!("a partition does not spawn tasks");
+    fn spawn_on(&self, _worker: usize, future: BoxFuture<'static, ()>) {
+        tokio::spawn(future);
     }
 
     fn spawn_control(&self, _future: BoxFuture<'static, ()>) {
-        unreachable!("a partition does not spawn tasks");
+        unreachable!("a partition does not use the control thread");
     }
 
     fn run_blocking(&self, job: Job) {
@@ -161,8 +161,12 @@ impl Fixture {
     }
 
     fn try_append(&self, sequence: i32) -> Result<Appended, ProduceError> {
+        self.append_value(sequence, b"v")
+    }
+
+    fn append_value(&self, sequence: i32, value: &[u8]) -> Result<Appended, ProduceError> {
         let mut builder = BatchBuilder::new().producer(5, 0, sequence);
-        builder.push(0, None, Some(b"v"), &[]);
+        builder.push(0, None, Some(value), &[]);
         let bytes = builder.build().expect("the batch builds");
         let header = BatchHeader::parse(&bytes).expect("the batch header parses");
         let batch = ValidatedBatch { header, body: bytes.slice(HEADER_LEN..), log_append_time_ms: -1 };

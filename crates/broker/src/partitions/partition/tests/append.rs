@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 use std::task::{Context, Waker};
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -69,4 +70,28 @@ async fn produce_request_does_not_block_its_thread_while_the_state_is_locked() {
     let _roll = fixture.partition.state.lock();
     assert!(pin!(fixture.partition.read_config()).poll(&mut cx).is_pending());
     assert!(pin!(fixture.partition.record_rejection(&header, 0)).poll(&mut cx).is_pending());
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_fsync_of_a_busy_log_waits_for_its_timer() {
+    let fixture = Fixture::new("sync");
+    let partition = &fixture.partition;
+    let journal = partition.log_dir.data_dir().journal().clone();
+    partition.set_config(config("sync"), LogOptions { uses_journal: true, ..LogOptions::default() });
+    let attached = partition.with_log(|log| log.writable().map(|log| log.attach_journal(journal, partition.key)));
+    assert!(matches!(attached, Ok(Ok(()))));
+    fixture.append(0);
+    for sequence in 1..20 {
+        fixture.append_value(sequence, &vec![0; 129 << 10]).expect("the append succeeds");
+        tokio::time::advance(Duration::from_millis(4)).await;
+        fixture.syncs.run_one();
+    }
+
+    fixture.append(20);
+    fixture.append(21);
+    assert!(fixture.syncs.is_idle());
+    tokio::time::sleep(Duration::from_millis(6)).await;
+    fixture.syncs.run_one();
+    assert_eq!(partition.offsets().high_watermark, 22);
+    assert!(fixture.syncs.is_idle());
 }
