@@ -42,6 +42,7 @@ struct Inner {
     unsynced: Arc<AtomicU64>,
     /// A value of which each file slice holds a clone, so that the reference count is the number of slices plus one.
     slices: Arc<()>,
+    appended_bytes: AtomicU64,
     open_files: u64,
     index_bytes: u64,
     descriptors: u64,
@@ -80,8 +81,19 @@ impl FileCache {
         index_bytes: u64,
         descriptors: u64,
     ) -> Self {
-        let (open, indexes, unsynced, slices) = Default::default();
-        FileCache(Arc::new(Inner { disk, pool, open, indexes, unsynced, slices, open_files, index_bytes, descriptors }))
+        let (open, indexes, unsynced, slices, appended_bytes) = Default::default();
+        FileCache(Arc::new(Inner {
+            disk,
+            pool,
+            open,
+            indexes,
+            unsynced,
+            slices,
+            appended_bytes,
+            open_files,
+            index_bytes,
+            descriptors,
+        }))
     }
 
     /// Returns whether so many files are waiting for an fsync that no log should be written until some are flushed.
@@ -95,6 +107,15 @@ impl FileCache {
 
     pub(crate) fn pool(&self) -> &BlockPool {
         &self.0.pool
+    }
+
+    /// Returns the total size of the batches that all logs have appended.
+    pub(crate) fn appended_bytes(&self) -> u64 {
+        self.0.appended_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn count_appended(&self, bytes: u64) {
+        self.0.appended_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Wraps a file or directory so that it counts toward the limit on unflushed files.

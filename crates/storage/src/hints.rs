@@ -19,6 +19,8 @@ pub(crate) enum Hint {
     Durable(Offset),
     /// The same, for a log with batches in a corrupt journal block whose transaction markers were all restored.
     MarkersRestored(Offset),
+    /// The same, if the replay of an intact journal has written and flushed all of its batches below this offset.
+    Replayed(Offset),
     /// The log may have lost acknowledged records. Up to `hidden_offsets` offsets after its end may have been assigned.
     Suspect { hidden_offsets: i64 },
 }
@@ -30,6 +32,7 @@ impl Hint {
     pub fn parse(name: &str) -> Option<Hint> {
         let number = |suffix| names::parse_offset(name, suffix).filter(|number| *number <= Listing::MAX_OFFSET);
         let durable = number(".durable").map(Hint::Durable).or(number(".restored").map(Hint::MarkersRestored));
+        let durable = durable.or(number(".replayed").map(Hint::Replayed));
         durable.or(number(".suspect").map(|number| Hint::Suspect { hidden_offsets: number.0 }))
     }
 
@@ -37,6 +40,7 @@ impl Hint {
         match self {
             Hint::Durable(offset) => format!("{offset:020}.durable"),
             Hint::MarkersRestored(offset) => format!("{offset:020}.restored"),
+            Hint::Replayed(offset) => format!("{offset:020}.replayed"),
             Hint::Suspect { hidden_offsets } => format!("{hidden_offsets:020}.suspect"),
         }
     }
@@ -58,8 +62,16 @@ impl Listing {
     /// Returns the offset below which the hints show the log to have been durable.
     pub fn hinted_offset(&self) -> Offset {
         self.hints.iter().fold(Offset(0), |max, hint| match hint {
-            Hint::Durable(offset) | Hint::MarkersRestored(offset) => max.max(*offset),
+            Hint::Durable(offset) | Hint::MarkersRestored(offset) | Hint::Replayed(offset) => max.max(*offset),
             Hint::Suspect { .. } => max,
+        })
+    }
+
+    /// Returns the offset below which the hints show that successful fsyncs have covered the segment files.
+    pub fn replayed_offset(&self) -> Offset {
+        self.hints.iter().fold(Offset(0), |max, hint| match hint {
+            Hint::Replayed(offset) => max.max(*offset),
+            _ => max,
         })
     }
 

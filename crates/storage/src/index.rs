@@ -10,6 +10,8 @@ use chronik_protocol::types::Offset;
 
 const OFFSET_ENTRY_LEN: usize = 8;
 const TIME_ENTRY_LEN: usize = 12;
+/// The largest distance in bytes between offset index entries that [`Indexes::thinned`] creates.
+const MAX_THINNED_GAP_BYTES: u64 = 2 << 20;
 
 /// An offset index entry: the position of a batch and its last offset, relative to the segment's base offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +74,30 @@ impl Indexes {
         self.add_time();
         self.offsets.shrink_to_fit();
         self.times.shrink_to_fit();
+    }
+
+    /// Returns a sealed copy with fewer entries, for a segment of `log_size` bytes. Most reads start near the end of
+    /// the log, so a new gap between entries is at most a quarter of its distance from the end.
+    pub fn thinned(&self, log_size: u64) -> Indexes {
+        let mut thinned = Indexes { offsets: Vec::new(), times: Vec::new(), ..*self };
+        let mut rest = &self.offsets[..];
+        while let Some((kept, earlier)) = rest.split_last() {
+            thinned.offsets.push(*kept);
+            let times = &self.times[..self.times.partition_point(|time| time.relative <= kept.relative)];
+            thinned.times.extend(times.last());
+            let gap = (log_size.saturating_sub(kept.position.into()) / 4).min(MAX_THINNED_GAP_BYTES);
+            let too_far = earlier.partition_point(|entry| u64::from(entry.position) + gap < kept.position.into());
+            rest = &earlier[..earlier.len().min(too_far + 1)];
+        }
+        thinned.offsets.reverse();
+        thinned.times.reverse();
+        thinned.times.dedup();
+        thinned.seal();
+        thinned
+    }
+
+    pub fn base_offset(&self) -> Offset {
+        self.base_offset
     }
 
     fn add_time(&mut self) {

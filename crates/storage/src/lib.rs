@@ -92,6 +92,7 @@ mod recovery_flush;
 mod repair;
 mod replace;
 mod reset;
+mod resume;
 mod retention;
 mod scan;
 mod segment;

@@ -124,6 +124,11 @@ impl Listing {
         self.segments.partition_point(|file| file.base_offset <= offset).saturating_sub(1)
     }
 
+    /// Returns whether a segment has both an `.index` and a `.timeindex` file.
+    pub fn has_indexes(&self, file: SegmentFile) -> bool {
+        self.offset_indexes.contains(&file.base_offset) && self.time_indexes.contains(&file.base_offset)
+    }
+
     /// Returns whether the segment of `range` exists and is long enough to contain it.
     pub fn contains_range(&self, range: &CorruptRange) -> bool {
         self.segments.iter().any(|file| file.base_offset == range.segment && range.to_position <= file.len)

@@ -23,12 +23,13 @@ use crate::producer_snapshot;
 use crate::producers::{Eviction, ProducerAccount, ProducerStates};
 use crate::reader::LogReader;
 use crate::recovery::{RecoveryReport, recover};
+use crate::resume::ResumePoint;
 use crate::segment::Segment;
 use crate::shared::Shared;
 use crate::summary::{self, Summary};
 use crate::sync::{PendingWrites, SyncTicket};
 
-/// The number of producer snapshots to retain. Older snapshots are deleted.
+/// The number of most recent producer snapshots to retain.
 const RETAINED_SNAPSHOTS: usize = 2;
 
 /// The size in bytes up to which the active segment needs no index files or producer snapshot on close. Opening the log
@@ -69,6 +70,10 @@ pub struct Log {
     pub(crate) producers: ProducerStates,
     /// The offsets of the producer snapshots that are on disk or scheduled to be written, in ascending order.
     pub(crate) snapshots: Vec<Offset>,
+    /// The approximate size of the batches that recovery would scan, because no resume point covers them.
+    pub(crate) tail_bytes: u64,
+    /// The round in which [`Log::snapshot_if_due`] was last called.
+    pub(crate) snapshot_round: Option<u32>,
     pub(crate) unsynced: PendingWrites,
     pub(crate) pending_deletion: Option<PendingDeletion>,
     pub(crate) journaled: Option<Box<JournaledBatches>>,
@@ -121,6 +126,8 @@ impl Log {
             has_new_epoch: false,
             producers: opened.producers,
             snapshots: opened.snapshots,
+            tail_bytes: recovery.scanned_bytes,
+            snapshot_round: None,
             unsynced: PendingWrites::default(),
             pending_deletion: None,
             journaled: None,
@@ -324,6 +331,8 @@ impl Log {
         // offset.
         self.shared.set_end(header.next_offset());
         segment.publish(position + size);
+        self.tail_bytes += size;
+        self.shared.files.count_appended(size);
         Ok((segment.base_offset, position))
     }
 
@@ -616,7 +625,7 @@ impl Log {
     }
 
     /// Expires idle producers. If the log is flushed and has had no append since the previous call, also allows the
-    /// active segment's indexes to be dropped from memory. Call this periodically.
+    /// active segment's indexes to be dropped from memory, and may schedule a snapshot. Call this periodically.
     ///
     /// Also rebuilds an unreliable transaction state if its corrupt ranges have been deleted.
     ///
@@ -629,6 +638,7 @@ impl Log {
         self.refresh_transactions()?;
         self.producers.expire(now_ms);
         if std::mem::replace(&mut self.idle, true) && self.unsynced.is_empty() {
+            self.snapshot_long_tail();
             self.release_indexes()?;
         }
         Ok(())
@@ -700,6 +710,11 @@ impl Log {
         }
         // A caller may rely on the snapshot being durable together with the last records.
         self.require_flush();
+        self.schedule_snapshot(self.resume_point().as_ref());
+    }
+
+    pub(crate) fn schedule_snapshot(&mut self, resume_point: Option<&ResumePoint>) {
+        self.tail_bytes = self.last_segment().filter(|_| resume_point.is_none()).map_or(0, |last| last.size());
         // The leader epoch checkpoint is written first, because recovery does not scan the batches below a producer
         // snapshot and so cannot rebuild their epochs.
         self.checkpoint_epochs();
@@ -707,7 +722,7 @@ impl Log {
         let offset = self.shared.end();
         let path = self.shared.dir.join(names::snapshot(offset));
         let aborted_checksum = self.shared.read_aborted(|list| list.checksum_below(offset));
-        self.unsynced.schedule_write(path, producer_snapshot::encode(&self.producers, aborted_checksum));
+        self.unsynced.schedule_write(path, producer_snapshot::encode(&self.producers, aborted_checksum, resume_point));
         self.register_snapshot(offset);
     }
 
@@ -715,9 +730,14 @@ impl Log {
     pub(crate) fn register_snapshot(&mut self, offset: Offset) {
         self.snapshots.retain(|&existing| existing != offset);
         self.snapshots.push(offset);
-        while self.snapshots.len() > RETAINED_SNAPSHOTS {
-            let oldest = self.snapshots.remove(0);
-            self.unsynced.schedule_remove(self.shared.dir.join(names::snapshot(oldest)));
+        // Frequent snapshots must not displace those at the last two rolls, or a short truncation would have to rebuild
+        // the producer state from the whole log. If the last segment is closed, one of those rolls is at its end.
+        let rolls = if self.uses_resume_points() { 1 + usize::from(self.appendable) } else { 0 };
+        let segments = self.shared.segments.load();
+        let is_at_roll = |offset: Offset| segments.iter().rev().take(rolls).any(|last| last.base_offset == offset);
+        let older = ..self.snapshots.len().saturating_sub(RETAINED_SNAPSHOTS);
+        for obsolete in self.snapshots.extract_if(older, |offset| !is_at_roll(*offset)) {
+            self.unsynced.schedule_remove(self.shared.dir.join(names::snapshot(obsolete)));
         }
     }
 

@@ -26,6 +26,9 @@ pub struct LogOptions {
     pub delete: bool,
     /// `producer.id.expiration.ms`: how long the state of an idle producer is retained.
     pub producer_id_expiration_ms: i64,
+    /// The most bytes that the log appends before [`crate::Log::snapshot_if_due`] schedules a producer snapshot, at
+    /// which recovery can resume. If `None`, recovery scans whole segments.
+    pub snapshot_interval_bytes: Option<u32>,
     /// Whether small batches are copied to the journal, if the log has one. It is set for `flush.mode=sync`.
     pub uses_journal: bool,
     /// Whether this is a partition whose records are durable when they are acknowledged. If a crash and corruption have
@@ -64,6 +67,7 @@ impl Default for LogOptions {
             retention_bytes: -1,
             delete: true,
             producer_id_expiration_ms: 24 * 3600 * 1000,
+            snapshot_interval_bytes: None,
             uses_journal: true,
             is_acknowledged_durably: false,
             max_leader_epoch: LeaderEpoch::MAX,

@@ -14,13 +14,14 @@
 //! reads them as a producer that expired long ago.
 //!
 //! A snapshot is written only after the log below its offset is durable, so recovery treats its existence as proof of
-//! durability.
+//! durability. A [`ResumePoint`] can follow the counted entries. The CRC covers it.
 
 use std::collections::BTreeSet;
 
 use chronik_protocol::types::Offset;
 
 use crate::producers::{ProducerState, ProducerStates, SequencedBatch};
+use crate::resume::ResumePoint;
 use crate::transactions::{Transactions, UnreadRange};
 
 const VERSION: i16 = 1;
@@ -46,10 +47,11 @@ pub(crate) struct Snapshot {
     pub producers: ProducerStates,
     /// The checksum of the aborted transactions whose markers precede the snapshot. See [`crate::aborted`].
     pub aborted_checksum: u32,
+    pub resume_point: Option<ResumePoint>,
 }
 
 /// Encodes the producer state in the snapshot file format.
-pub(crate) fn encode(producers: &ProducerStates, aborted_checksum: u32) -> Vec<u8> {
+pub(crate) fn encode(producers: &ProducerStates, aborted_checksum: u32, resume_point: Option<&ResumePoint>) -> Vec<u8> {
     let mut out = vec![0; HEAD_LEN];
     for (producer_id, state) in producers.iter() {
         let no_batch = SequencedBatch {
@@ -69,6 +71,9 @@ pub(crate) fn encode(producers: &ProducerStates, aborted_checksum: u32) -> Vec<u
     put_private_entries(&mut out, producers, aborted_checksum);
     let count = ((out.len() - HEAD_LEN) / ENTRY_LEN) as u32;
     out[CRC_END..HEAD_LEN].copy_from_slice(&count.to_be_bytes());
+    if let Some(point) = resume_point {
+        point.encode(&mut out);
+    }
     let crc = crc32c::crc32c(&out[CRC_END..]);
     out[..2].copy_from_slice(&VERSION.to_be_bytes());
     out[2..CRC_END].copy_from_slice(&crc.to_be_bytes());
@@ -110,17 +115,16 @@ fn put_private_entries(out: &mut Vec<u8>, producers: &ProducerStates, aborted_ch
 /// Decodes a snapshot. Returns `None` if it is corrupt or not version 1, in which case the caller rebuilds the state
 /// from the log.
 pub(crate) fn decode(bytes: &[u8], expiration_ms: i64) -> Option<Snapshot> {
-    let (head, entries) = bytes.split_at_checked(HEAD_LEN)?;
+    let (head, body) = bytes.split_at_checked(HEAD_LEN)?;
     let version = i16::from_be_bytes([head[0], head[1]]);
     let crc = u32::from_be_bytes([head[2], head[3], head[4], head[5]]);
     let count = u32::from_be_bytes([head[6], head[7], head[8], head[9]]);
-    if version != VERSION
-        || crc != crc32c::crc32c(&bytes[CRC_END..])
-        || entries.len() as u64 != u64::from(count) * ENTRY_LEN as u64
-    {
+    if version != VERSION || crc != crc32c::crc32c(&bytes[CRC_END..]) {
         return None;
     }
-    let mut snapshot = Snapshot { producers: ProducerStates::new(expiration_ms), aborted_checksum: 0 };
+    let (entries, rest) = body.split_at_checked((count as usize).checked_mul(ENTRY_LEN)?)?;
+    let resume_point = if rest.is_empty() { None } else { Some(ResumePoint::decode(rest)?) };
+    let mut snapshot = Snapshot { producers: ProducerStates::new(expiration_ms), aborted_checksum: 0, resume_point };
     let mut seen = None;
     for entry in entries.chunks_exact(ENTRY_LEN) {
         load_entry(&mut snapshot, entry, &mut seen)?;
@@ -232,6 +236,9 @@ mod tests {
         transactions.push_unreplicated(Offset(30), Offset(35));
         transactions.unread = Some(UnreadRange { replay_from: Offset(3), start: Offset(5), end: Offset(8) });
         let aborted_checksum = u32::MAX;
-        assert_eq!(decode(&encode(&producers, aborted_checksum), 7), Some(Snapshot { producers, aborted_checksum }));
+        assert_eq!(
+            decode(&encode(&producers, aborted_checksum, None), 7),
+            Some(Snapshot { producers, aborted_checksum, resume_point: None })
+        );
     }
 }

@@ -74,7 +74,7 @@ impl LogReader {
     /// `from..before` or the first batch is too large.
     ///
     /// A read that continues from a recent read needs a single file read. Other reads first scan up to
-    /// `index.interval.bytes` to find the batch.
+    /// `index.interval.bytes` to find the batch, or more if recovery has thinned the index.
     ///
     /// # Errors
     ///

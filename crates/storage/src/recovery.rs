@@ -32,6 +32,7 @@ use crate::producer_snapshot;
 use crate::producers::ProducerStates;
 use crate::recovery_flush;
 use crate::replace;
+use crate::resume::ResumePoint;
 use crate::scan::{Scan, ScanItem};
 use crate::segment::Segment;
 use crate::shared::Shared;
@@ -98,6 +99,8 @@ pub(crate) struct Recoverer<'a> {
     /// If set, a batch is invalid if its leader epoch is above this value or below that of an earlier batch.
     pub epoch_limit: Option<LeaderEpoch>,
     pub aborts: RecoveredAborts,
+    /// The point below which the log need not be scanned.
+    pub resume_point: Option<ResumePoint>,
     pub report: RecoveryReport,
 }
 
@@ -144,6 +147,7 @@ pub(crate) fn recover(
         durable_offset: Offset(0),
         epoch_limit: None,
         aborts: RecoveredAborts::default(),
+        resume_point: None,
         report: RecoveryReport::default(),
     };
     if let Some(opened) = recoverer.run()? {
@@ -266,7 +270,7 @@ impl Recoverer<'_> {
             None => self.handle_lost_segments()?,
         }
         let epochs = self.read_epochs()?;
-        let snapshot = self.read_snapshot()?;
+        let snapshot = self.read_snapshot(epochs.as_ref())?;
         let (mut walk, mut full_walk) = self.walk_log(ranges_known, snapshot.as_ref(), epochs.as_ref())?;
         if let Some(epochs) = &epochs
             && self.repair_epoch(epochs, &walk.epochs)?
@@ -497,7 +501,9 @@ impl Recoverer<'_> {
 
     /// Returns the offset and contents of the latest valid producer snapshot. A snapshot below the first segment is
     /// ignored, because the batches that followed it were deleted and its sequence numbers may be outdated.
-    fn read_snapshot(&mut self) -> Result<Option<(Offset, ProducerStates)>, OpenError> {
+    ///
+    /// Also adopts the snapshot's resume point if it agrees with the leader epoch checkpoint `epochs` and the segments.
+    fn read_snapshot(&mut self, epochs: Option<&EpochCache>) -> Result<Option<(Offset, ProducerStates)>, OpenError> {
         let first = self.listing.segments.first().map_or(Offset(0), |first| first.base_offset);
         for &offset in self.listing.snapshots.iter().rev().filter(|offset| **offset >= first) {
             let path = self.shared.dir.join(names::snapshot(offset));
@@ -506,6 +512,10 @@ impl Recoverer<'_> {
                 bytes.and_then(|bytes| producer_snapshot::decode(&bytes, self.options.producer_id_expiration_ms))
             {
                 (self.aborts.snapshot_offset, self.aborts.checksum) = (offset, snapshot.aborted_checksum);
+                if let Some((point, epochs)) = snapshot.resume_point.filter(|point| point.offset == offset).zip(epochs)
+                {
+                    self.resume_point = self.check_resume_point(point, epochs)?;
+                }
                 return Ok(Some((offset, snapshot.producers)));
             }
         }

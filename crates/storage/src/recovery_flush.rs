@@ -40,7 +40,7 @@ pub(crate) fn make_durable(
 /// Flushes segments and directories after an unclean shutdown, because the writes, truncations and deletions of a
 /// killed process may exist only in the page cache.
 ///
-/// The bytes above the recovery point are rewritten before the fsync. A failed fsync marks unwritten pages as clean, so
+/// Bytes that no fsync is known to have covered are rewritten first. A failed fsync marks unwritten pages as clean, so
 /// a later fsync would skip them (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020).
 fn sync_segments(recoverer: &Recoverer<'_>, walk: &Walk) -> Result<(), OpenError> {
     let disk = recoverer.shared.files.disk();
@@ -49,12 +49,15 @@ fn sync_segments(recoverer: &Recoverer<'_>, walk: &Walk) -> Result<(), OpenError
         return Ok(());
     }
     let first_dirty = recoverer.listing.floor(recoverer.checkpointed.recovery_point);
+    let flushed = recoverer.flushed_offset().max(recoverer.listing.replayed_offset());
     for (at, segment_file) in recoverer.listing.segments.iter().enumerate().skip(first_dirty) {
         let (file, path) = recoverer.open(*segment_file)?;
         let indexes = at.checked_sub(walk.first).and_then(|walked| walk.indexes.get(walked));
-        let from = indexes
-            .and_then(|indexes| indexes.floor(recoverer.checkpointed.recovery_point))
-            .map_or(0, |(position, _)| position);
+        let end = recoverer.listing.segments.get(at + 1).map_or(walk.end, |next| next.base_offset);
+        let from = match end <= flushed {
+            true => segment_file.len,
+            false => indexes.and_then(|indexes| indexes.floor(flushed)).map_or(0, |(position, _)| position),
+        };
         let rewrite = |chunk: &[u8], position| file.write_all_at(&[chunk], position).map(|()| true);
         each_chunk(&*file, from.min(segment_file.len), segment_file.len, rewrite).map_err(OpenError::io(&path))?;
         file.sync_data().map_err(OpenError::io(&path))?;
@@ -82,8 +85,7 @@ fn write_indexes(recoverer: &Recoverer<'_>, walk: &Walk) -> Result<(), OpenError
         let times = indexes.encode_times();
         let summary = Summary::new(indexes, segment_file.len, &offsets, &times);
         let stored_summary = shared.summary(segment_file.base_offset, segment_file.len).map_err(io(dir))?;
-        let files_exist = listing.offset_indexes.contains(&segment_file.base_offset)
-            && listing.time_indexes.contains(&segment_file.base_offset);
+        let files_exist = listing.has_indexes(segment_file);
         // The old summary of a segment with missing records is kept, because it is evidence of the loss.
         if (stored_summary == Some(summary) && files_exist) || recoverer.has_missing_range(segment_file) {
             continue;

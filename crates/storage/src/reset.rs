@@ -63,6 +63,7 @@ impl Log {
         self.shared.remove_aborted(|_| true);
         self.publish_unread();
         self.snapshots.clear();
+        self.tail_bytes = 0;
         Ok(())
     }
 

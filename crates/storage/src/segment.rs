@@ -113,12 +113,16 @@ impl Segment {
 
     /// Returns a position at or before the batch that contains `offset`, or `None` if the indexes are not in memory.
     pub fn indexed_position(&self, offset: Offset) -> Option<u64> {
-        let floor = match &*self.indexes.read() {
-            IndexState::Writable(indexes) => indexes.floor(offset),
-            IndexState::Loaded(indexes) => indexes.floor(offset),
-            IndexState::Unloaded => return None,
-        };
-        Some(floor.map_or(0, |(position, _)| position))
+        self.with_loaded_indexes(|indexes| indexes.floor(offset).map_or(0, |(position, _)| position))
+    }
+
+    /// Calls `f` with the indexes. Returns `None` if they are not in memory.
+    pub fn with_loaded_indexes<R>(&self, f: impl FnOnce(&Indexes) -> R) -> Option<R> {
+        match &*self.indexes.read() {
+            IndexState::Writable(indexes) => Some(f(indexes)),
+            IndexState::Loaded(indexes) => Some(f(indexes)),
+            IndexState::Unloaded => None,
+        }
     }
 
     pub fn path(&self, shared: &Shared) -> PathBuf {

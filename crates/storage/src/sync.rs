@@ -74,6 +74,11 @@ impl SyncTicket {
         !self.dirs.is_empty()
     }
 
+    /// Returns whether this flush also writes index, snapshot or checkpoint files, each of which needs an fsync.
+    pub fn has_aux_files(&self) -> bool {
+        !self.aux_files.is_empty()
+    }
+
     /// Flushes the log data and blocks until it is durable. Then durably writes the index, snapshot and checkpoint
     /// files. If the disk is full or the open file limit is reached, this second step is left to the next flush and is
     /// not an error.

@@ -118,7 +118,7 @@ impl Log {
         // A producer snapshot at the new log end offset tells recovery that the log is durable up to there. Without it,
         // recovery would mistake an offset gap between segments for a torn tail.
         let aborted_checksum = shared.read_aborted(|list| list.checksum_below(point.end));
-        let snapshot = producer_snapshot::encode(&producers, aborted_checksum);
+        let snapshot = producer_snapshot::encode(&producers, aborted_checksum, None);
         replace_file(disk, &shared.dir.join(names::snapshot(point.end)), &snapshot)?;
         replace_file(disk, &shared.dir.join(epochs::FILE_NAME), &epochs.encode(self.topic_id))?;
         self.truncate_files(&point, last, &*file, &*dir, saves_segments).map_err(io::Error::other)?;
@@ -126,6 +126,7 @@ impl Log {
         self.publish_epochs();
         (self.appendable, self.first_timestamp, self.changed) = (true, None, true);
         self.synced_offset = point.end;
+        self.tail_bytes = point.position;
         self.assert_invariants();
         if shared.remove_aborted(|marker| marker >= point.end) {
             shared.outdate_transaction_index(last.base_offset);

@@ -1,7 +1,8 @@
 //! The segment scans ("walks") that recovery performs.
 //!
-//! After a clean shutdown, only the tail of the last segment is scanned. Otherwise, recovery scans every segment that
-//! may be torn or is needed to rebuild the producer state and leader epochs.
+//! After a clean shutdown, only the tail of the last segment is scanned. After a crash, the scan starts at the latest
+//! resume point ([`crate::resume`]). If either scan is impossible or finds anything unusual, recovery scans every
+//! segment that may be torn or is needed to rebuild the producer state and leader epochs.
 
 use std::io;
 
@@ -19,6 +20,7 @@ use crate::listing::SegmentFile;
 use crate::options::LastShutdown;
 use crate::producers::ProducerStates;
 use crate::recovery::Recoverer;
+use crate::resume::ResumePoint;
 use crate::scan::{Scan, ScanItem};
 
 /// The state that recovery rebuilds by scanning the last segments of a log.
@@ -70,6 +72,13 @@ impl Recoverer<'_> {
             && let Some(walk) = self.walk_tail(snapshot, epochs)?
         {
             return Ok((walk, false));
+        }
+        if let (Some(point), Some(epochs), true) = (self.resume_point.take(), epochs, ranges_known) {
+            let first = self.listing.floor(point.offset);
+            let walk = self.walk(first, Some(point), Offset(0), snapshot, epochs.clone())?;
+            if walk.corrupt_ranges.is_empty() && walk.trimmed.is_empty() && !walk.epoch_conflict {
+                return Ok((walk, true));
+            }
         }
         Ok((self.walk_all(ranges_known, snapshot, epochs)?, true))
     }
@@ -182,19 +191,19 @@ impl Recoverer<'_> {
             LastShutdown::Clean => (last, self.listing.segments[last].base_offset),
         };
         let first = dirty.min(from_snapshot).min(if epochs.is_some() { last } else { 0 });
-        let mut walk = self.walk(first, verify_from, snapshot, epochs.cloned().unwrap_or_default())?;
+        let mut walk = self.walk(first, None, verify_from, snapshot, epochs.cloned().unwrap_or_default())?;
         // The CRC does not cover a batch's length. If the scan stumbles after a batch whose CRC it has skipped, the
         // length of that batch may be the cause, and the position of the invalid data would be wrong.
         let follows_unverified = walk.torn.is_some() && walk.end <= verify_from;
         let has_stumbled = follows_unverified || !walk.corrupt_ranges.is_empty() || !walk.trimmed.is_empty();
         let verify_from = if has_stumbled && self.options.replica.is_some() {
-            walk = self.walk(first, Offset(0), snapshot, epochs.cloned().unwrap_or_default())?;
+            walk = self.walk(first, None, Offset(0), snapshot, epochs.cloned().unwrap_or_default())?;
             Offset(0)
         } else {
             verify_from
         };
         if walk.epoch_conflict {
-            walk = self.walk(0, verify_from, snapshot, EpochCache::default())?;
+            walk = self.walk(0, None, verify_from, snapshot, EpochCache::default())?;
         }
         // The scan cannot see leader epochs that start in a corrupt or missing range. They are copied from the leader
         // epoch checkpoint, because repairing the range from another replica accepts only batches whose epoch is known.
@@ -225,14 +234,16 @@ impl Recoverer<'_> {
         }
     }
 
+    /// Scans the log from the start of the segment at index `first`, or from `resume_point` in that segment.
     fn walk(
         &mut self,
         first: usize,
+        mut resume_point: Option<ResumePoint>,
         verify_from: Offset,
         snapshot: Option<&(Offset, ProducerStates)>,
         mut epochs: EpochCache,
     ) -> Result<Walk, OpenError> {
-        epochs.truncate_end(self.listing.segments[first].base_offset);
+        epochs.truncate_end(resume_point.as_ref().map_or(self.listing.segments[first].base_offset, |at| at.offset));
         let mut walk = self.new_walk(first, snapshot, epochs);
         let replay_from = snapshot.map_or(Offset(0), |(offset, _)| *offset);
         let verify_from = self.verify_from(verify_from, replay_from);
@@ -253,8 +264,14 @@ impl Recoverer<'_> {
             if next_base.is_none() {
                 self.expect_log_end(&mut scan);
             }
-            self.walk_segment(at, next_base, &mut scan, replay_from, &mut walk).map_err(OpenError::io(&path))?;
-            self.report.scanned_bytes += segment_file.len;
+            let (position, offset, indexes) = match resume_point.take() {
+                Some(point) => (point.position, point.offset, point.indexes),
+                None => (0, segment_file.base_offset, Indexes::new(segment_file.base_offset)),
+            };
+            scan.seek(position, offset);
+            self.walk_segment(at, next_base, &mut scan, indexes, replay_from, &mut walk)
+                .map_err(OpenError::io(&path))?;
+            self.report.scanned_bytes += segment_file.len - position;
             leader_epoch = scan.leader_epoch();
             if walk.torn.is_some() {
                 break;
@@ -268,11 +285,11 @@ impl Recoverer<'_> {
         at: usize,
         next_base: Option<Offset>,
         scan: &mut Scan,
+        mut indexes: Indexes,
         replay_from: Offset,
         walk: &mut Walk,
     ) -> io::Result<()> {
         let segment_file = self.listing.segments[at];
-        let mut indexes = Indexes::new(segment_file.base_offset);
         walk.appendable = true;
         loop {
             match scan.next()? {

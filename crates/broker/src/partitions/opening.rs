@@ -19,6 +19,9 @@ use super::partition::{Partition, PartitionParams};
 use crate::context::log_limit::log_limited;
 use crate::log_dir::LogSpec;
 
+/// The most bytes that a log appends before a flush also writes a producer snapshot.
+const MAX_SNAPSHOT_INTERVAL_BYTES: u32 = 64 << 20;
+
 impl Partitions {
     /// Opens the log of a local replica. Fails with `NotLeaderOrFollower` if this broker has no replica or its role in
     /// the metadata does not match `as_leader`, or if a worker thread would have to read or remove files.
@@ -197,6 +200,7 @@ impl Partitions {
             retention_bytes: config.retention_bytes,
             delete: config.cleanup_policy.delete,
             producer_id_expiration_ms: self.settings.config().producer_id_expiration_ms,
+            snapshot_interval_bytes: Some((config.segment_bytes / 4).min(MAX_SNAPSHOT_INTERVAL_BYTES)),
             uses_journal: config.flush_mode == FlushMode::Sync,
             is_acknowledged_durably: config.flush_mode == FlushMode::Sync,
             ..LogOptions::default()

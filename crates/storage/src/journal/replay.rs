@@ -34,6 +34,8 @@ struct Replayed {
     has_hole: bool,
     /// Whether batches were skipped because the segment file has other batches in their place.
     has_conflict: bool,
+    /// Whether intact batches could not be written again, because the disk is full.
+    has_unwritten: bool,
 }
 
 /// Replays and then removes the journal in the data directory `dir`. An interrupted replay can be repeated.
@@ -153,7 +155,14 @@ fn replay_log(disk: &dyn Disk, dir: &Path, log: &LogEntries<'_>, contents: &Cont
              corrupt or was replaced");
     } else if durable_offset > flushed {
         let has_all_markers = log.has_lost_block && contents.unknown_offsets == 0;
-        let hint = if has_all_markers { Hint::MarkersRestored(durable_offset) } else { Hint::Durable(durable_offset) };
+        let has_loss = contents.is_corrupt || log.has_lost_block || replayed.has_hole;
+        let hint = if has_all_markers {
+            Hint::MarkersRestored(durable_offset)
+        } else if !(has_loss || replayed.has_unwritten) {
+            Hint::Replayed(durable_offset)
+        } else {
+            Hint::Durable(durable_offset)
+        };
         match hint.write(disk, dir) {
             // A disk without free inodes must not prevent a start that has found nothing wrong.
             Err(error) if is_disk_full(&error) && !log.has_lost_block && !replayed.has_hole => {}
@@ -215,7 +224,10 @@ impl Replayed {
         // Intact batches are written too, because a failed fsync can leave pages in the cache that are marked as clean.
         match file.write_all_at(&parts, start) {
             // A copy-on-write file system needs space even for that, and a full disk must not prevent the start.
-            Err(error) if is_disk_full(&error) && self.restored == restored_before => Ok(()),
+            Err(error) if is_disk_full(&error) && self.restored == restored_before => {
+                self.has_unwritten = true;
+                Ok(())
+            }
             written => written,
         }
     }

@@ -16,5 +16,6 @@ mod random_operations;
 mod recovery;
 mod repair;
 mod replicas;
+mod resume;
 mod segments;
 mod transactions;

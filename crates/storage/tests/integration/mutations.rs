@@ -261,6 +261,31 @@ fn mutated_log_files_are_handled_safely() {
 }
 
 #[test]
+fn mutated_resume_point_with_a_valid_checksum_is_handled_safely() {
+    let original = disk();
+    let options = LogOptions { snapshot_interval_bytes: Some(500), ..options() };
+    let (mut log, _) = open(&original, &options, with_recovery_point(0), LastShutdown::Clean);
+    append_some(&mut log, 10, 130);
+    sync(&mut log);
+    append_some(&mut log, 2, 130);
+    for seed in 0..iterations() as u64 / 5 {
+        let _seed = SeedGuard(seed);
+        let mut rng = Rng(seed);
+        let disk = original.image(CrashMode::KeepAll, seed);
+        disk.corrupt(&dir().join("00000000000000000010.snapshot"), |bytes| {
+            let mut body = bytes.split_off(6);
+            mutate(&mut body, &mut rng);
+            bytes[2..].copy_from_slice(&crc32c::crc32c(&body).to_be_bytes());
+            bytes.extend(body);
+        })
+        .expect("modify the file");
+        let (mut recovered, _) = open(&disk, &options, with_recovery_point(0), LastShutdown::Unclean);
+        assert_eq!(read_all(&recovered), read_all(&log));
+        exercise(&mut recovered, &mut rng);
+    }
+}
+
+#[test]
 fn mutated_checkpoint_is_handled_safely() {
     let path = PathBuf::from("/data").join(checkpoint::RECOVERY_POINT);
     let offsets =

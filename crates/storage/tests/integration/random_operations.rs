@@ -35,7 +35,8 @@ impl Replica {
     fn new(seed: u64) -> Replica {
         let mut rng = Rng(seed);
         let disk = disk();
-        let options = LogOptions { segment_bytes: 400 + rng.below(2000) as u32, ..options() };
+        let snapshot_interval_bytes = seed.is_multiple_of(2).then_some(200);
+        let options = LogOptions { segment_bytes: 400 + rng.below(2000) as u32, snapshot_interval_bytes, ..options() };
         let checkpointed = CheckpointedOffsets { log_start_offset: Offset(0), recovery_point: Offset(0) };
         let (log, _) = open(&disk, &options, checkpointed, LastShutdown::Clean);
         Replica {

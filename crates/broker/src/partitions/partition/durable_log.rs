@@ -436,6 +436,7 @@ impl DurableLog {
         match std::mem::replace(&mut self.sync, SyncState::Running) {
             SyncState::Queued(ticket) => {
                 self.pacer.covered_bytes = self.appended_bytes;
+                self.log.snapshot_if_due();
                 // A new ticket also covers the records that were appended while the fsync was queued.
                 Some(self.log.sync_ticket().unwrap_or(ticket))
             }

@@ -244,11 +244,13 @@ impl Partition {
         let Some(ticket) = state.log.begin_sync() else { return false };
         let started_at = Instant::now();
         // An fsync that no acknowledgment waits for can cover a whole segment, so its duration says little about the
-        // disk. Neither does the first flush of a segment, which consists of many fsyncs.
+        // disk. Neither does a flush of a new segment or a producer snapshot, which consists of several fsyncs.
         let is_awaited = state.log.awaits_sync();
         let run = || match is_awaited {
             true if is_injected(Fault::SegmentNotSynced) => Ok(()),
-            true if !ticket.has_new_segment() => self.log_dir.data_dir().time_sync(|| ticket.run()),
+            true if !ticket.has_new_segment() && !ticket.has_aux_files() => {
+                self.log_dir.data_dir().time_sync(|| ticket.run())
+            }
             _ => ticket.run(),
         };
         let result = MutexGuard::unlocked(state, run);

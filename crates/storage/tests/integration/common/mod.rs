@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_env::block::BlockPool;
 use chronik_env::fs::{Disk, read_file};
-use chronik_env::sim_disk::SimDisk;
+use chronik_env::sim_disk::{Op, SimDisk};
 use chronik_protocol::batch::{BatchHeader, Compression, HEADER_LEN};
 use chronik_protocol::builder::BatchBuilder;
 pub use chronik_protocol::rng::Rng;
@@ -119,6 +119,7 @@ pub fn append_some(log: &mut Log, count: usize, value_len: usize) {
 }
 
 pub fn sync(log: &mut Log) {
+    log.snapshot_if_due();
     while let Some(ticket) = log.sync_ticket() {
         ticket.run().expect("run the sync ticket");
         log.complete_sync(&ticket);
@@ -183,6 +184,11 @@ pub fn contents(disk: &SimDisk, name: &str) -> Vec<u8> {
     read_file(disk, &dir().join(name), 1 << 30)
         .expect("read the file")
         .unwrap_or_else(|| panic!("file {name} does not exist"))
+}
+
+/// Returns the number of bytes that were written since [`SimDisk::record`] was called.
+pub fn written_bytes(disk: &SimDisk) -> u64 {
+    disk.history().ops().iter().map(|op| if let Op::Write { data, .. } = op { data.len() as u64 } else { 0 }).sum()
 }
 
 pub fn log_names(disk: &SimDisk) -> Vec<String> {

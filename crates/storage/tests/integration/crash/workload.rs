@@ -33,6 +33,7 @@ pub fn log_dir() -> PathBuf {
 /// Returns options with small segments, so that rolls and retention happen often.
 pub fn options(seed: u64) -> LogOptions {
     LogOptions {
+        snapshot_interval_bytes: [Some(300), Some(1500), Some(300), Some(1500), None][(seed % 5) as usize],
         uses_journal: false,
         is_acknowledged_durably: false,
         oversized_batch_bytes: 0,
@@ -253,6 +254,7 @@ impl Driver {
     }
 
     fn sync(&mut self) {
+        self.log.snapshot_if_due();
         if let Some(ticket) = self.log.sync_ticket() {
             self.run_ticket(&ticket);
         }
@@ -261,6 +263,7 @@ impl Driver {
     /// Appends more batches between creating a flush job and running it, as happens when the flush runs on another
     /// thread.
     fn sync_late(&mut self) {
+        self.log.snapshot_if_due();
         let ticket = self.log.sync_ticket();
         for _ in 0..self.below(4) {
             self.append();
@@ -467,6 +470,7 @@ impl Driver {
                 .expect_err("append should return the injected error");
             self.log.append(&batch.header, batch.body(), self.now_ms).expect_err("a failed log should reject appends");
         } else {
+            self.log.snapshot_if_due();
             let ticket = self.log.sync_ticket().expect("log should have unflushed writes");
             self.record_fact(self.disk.boundary(), Fact::SyncFailed);
             ticket.run().expect_err("fsync should return the injected error");

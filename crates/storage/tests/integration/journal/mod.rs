@@ -125,6 +125,8 @@ struct Step {
 
 fn run_workload(seed: u64) -> (SimDisk, Vec<Step>) {
     let (mut rng, mut directory, mut steps) = (Rng(seed), Directory::started(), Vec::new());
+    let log = &mut directory.logs[0];
+    log.set_options(LogOptions { snapshot_interval_bytes: Some(500), ..log.options().clone() });
     directory.disk.record();
     for _ in 0..70 {
         steps.push(directory.step());
@@ -208,6 +210,21 @@ fn one_commit_makes_all_logs_durable_without_flushing_them() {
     directory.commit();
     assert!(directory.logs.iter().all(|log| log.synced_offset() == 1 && log.durable_offset() == 2));
     assert_eq!(directory.after(CrashMode::KeepNone), directory.contents());
+}
+
+#[test]
+fn recovery_rewrites_only_what_the_replay_has_not_flushed() {
+    let mut directory = Directory::started();
+    (0..8).for_each(|_| drop(directory.append(0, 330)));
+    directory.commit();
+    directory.append(0, 330);
+    for (crash, rewritten_bytes) in [(CrashMode::KeepNone, 0), (CrashMode::Process, 400)] {
+        let disk = directory.disk.image(crash, 1);
+        let journal = Arc::new(open_journal(&disk));
+        disk.record();
+        open_log(&disk, &journal, 0);
+        assert_eq!(written_bytes(&disk), rewritten_bytes);
+    }
 }
 
 #[test]
