@@ -63,6 +63,20 @@ pub struct Space {
     pub total_bytes: u64,
 }
 
+/// The totals of reads and writes since an arbitrary time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct IoCounters {
+    /// The number of bytes that a device has finished transferring, for any process.
+    pub device_bytes: u64,
+    /// The number of operations that the device has completed.
+    pub device_operations: u64,
+    /// The number of bytes that this process has read from any device or written to the page cache.
+    pub process_bytes: u64,
+}
+
+/// A function that returns the current [`IoCounters`] if they are available. It never waits for the device.
+pub type IoMeter = Box<dyn Fn() -> Option<IoCounters> + Send + Sync>;
+
 /// An exclusive lock on a directory. The lock is released when this value is dropped or the process exits.
 pub trait DirLock: Send + Sync {
     /// Returns whether the locked path still refers to the directory that was locked. It returns `false` if the
@@ -204,6 +218,10 @@ pub trait Disk: Send + Sync + 'static {
     /// Returns an ID that changes whenever the unflushed writes in `dir` may have been discarded, as by a reboot or a
     /// remount. A process crash does not change it. Returns `None` if the platform has no such ID.
     fn page_cache_id(&self, _dir: &Path) -> Option<String> {
+        None
+    }
+    /// Returns a meter for the device that stores `dir`, or `None` if the platform has no counters for it.
+    fn io_meter(&self, _dir: &Path) -> Option<IoMeter> {
         None
     }
     /// Takes an exclusive lock on `dir` and on the lock file `name` inside it, without blocking. The file is created if

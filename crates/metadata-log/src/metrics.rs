@@ -1,7 +1,7 @@
 //! Metrics for elections, commits and forwarded requests, collected since this node started.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use chronik_env::sync_timer::SyncTimer;
@@ -48,6 +48,8 @@ pub struct QuorumMetrics {
     pub unanswered_heartbeats: AtomicU64,
     /// The timer for the writes and fsyncs of this node's metadata log.
     pub flushes: SyncTimer,
+    /// Whether the disk's load explains the duration of `flushes`. The broker sets it.
+    pub is_disk_saturated: AtomicBool,
     /// The number of entries that this node has appended to the metadata log as its leader.
     pub appended_entries: AtomicU64,
     /// The number of entries that this node has received from a leader and appended to the metadata log.

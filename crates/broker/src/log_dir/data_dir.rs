@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use chronik_config::HostPort;
 use chronik_env::Env;
-use chronik_env::fs::{self, DirLock, Disk, OpenMode};
+use chronik_env::fs::{self, DirLock, Disk, IoMeter, OpenMode};
 use chronik_env::sync_timer::SyncTimer;
 use chronik_env::task::{Tasks, is_worker_thread};
 use chronik_metadata::request::DiskState;
@@ -172,6 +172,7 @@ pub(crate) struct DataDir {
     health: watch::Sender<DiskHealth>,
     /// The timer for the fsyncs of partition logs that acknowledgments wait for.
     log_syncs: SyncTimer,
+    io_meter: Option<IoMeter>,
     lock: Box<dyn DirLock>,
 }
 
@@ -234,6 +235,7 @@ impl DataDir {
         let unclean = UncleanTracker::open(env.disk.clone(), path.to_owned(), clean_epoch.is_some()).map_err(io)?;
         Ok(DataDir {
             page_cache: Arc::new(PageCacheMarker::new(env.disk.clone(), path)),
+            io_meter: env.disk.io_meter(path),
             env,
             path: path.to_owned(),
             identity: ArcSwap::from_pointee(identity),
@@ -462,7 +464,8 @@ impl DataDir {
         let now_ms = self.env.clock.monotonic_ms();
         let latency_ms =
             others.iter().fold(self.log_syncs.latency_ms(now_ms), |ms, timer| ms.max(timer.latency_ms(now_ms)));
-        match self.update(|health| health.sample_latency(latency_ms, slow_ms, now_ms), DiskHealth::is_slow) {
+        let io = self.io_meter.as_ref().and_then(|meter| meter());
+        match self.update(|health| health.sample_latency(latency_ms, io, slow_ms, now_ms), DiskHealth::is_slow) {
             Some(true) => warn!(dir = %self.path.display(), latency_ms,
                 "the disk is slow or has stalled: fsyncs have taken longer than log.dirs.slow.sync.ms={slow_ms} for \
                  several seconds. Check the storage device"),

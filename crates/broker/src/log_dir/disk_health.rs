@@ -2,7 +2,10 @@
 
 use std::collections::VecDeque;
 
+use chronik_env::fs::IoCounters;
 use chronik_metadata::request::{DiskState, SyncLatency};
+
+use crate::log_dir::saturation::IoHistory;
 
 /// Number of bytes by which free space must grow before the disk stops counting as full. It is enough for one batch of
 /// the default `message.max.bytes`, with space to spare for the log's other files.
@@ -40,6 +43,9 @@ pub(crate) struct DiskHealth {
     /// The samples of the fsync latency that span the last `LATENCY_WINDOW_MS`, as (time, latency), oldest first.
     samples: VecDeque<(u64, u64)>,
     pub(crate) sync_latency: SyncLatency,
+    io_history: IoHistory,
+    /// Whether the disk's load explains its fsync latency. Such a disk does not count as slow.
+    pub(crate) is_saturated: bool,
 }
 
 /// A period during which the disk counts as full.
@@ -71,7 +77,10 @@ impl DiskHealth {
 
     /// Adds a sample of the current fsync latency. The disk becomes slow when a whole window of samples has reached
     /// `slow_ms`, and stays slow until a sample is below half of that. A `slow_ms` of 0 disables the check.
-    pub(super) fn sample_latency(&mut self, latency_ms: u64, slow_ms: u64, now_ms: u64) {
+    /// A disk is not slow while `io` shows that it is saturated.
+    pub(super) fn sample_latency(&mut self, latency_ms: u64, io: Option<IoCounters>, slow_ms: u64, now_ms: u64) {
+        self.is_saturated = io.is_some_and(|io| self.io_history.sample(io, latency_ms, now_ms));
+
         // After a gap in the samples, such as a pause of the whole process, the older ones say nothing about the disk.
         if self.samples.back().is_some_and(|(at_ms, _)| at_ms + LATENCY_WINDOW_MS / 2 < now_ms) {
             self.samples.clear();
@@ -83,7 +92,7 @@ impl DiskHealth {
         }
         let latencies = self.samples.iter().map(|(_, latency_ms)| *latency_ms);
         let lowest = latencies.clone().min().filter(|_| self.samples.front().is_some_and(is_old)).unwrap_or(0);
-        let is_slow = slow_ms > 0 && lowest >= if self.is_slow() { slow_ms / 2 } else { slow_ms };
+        let is_slow = slow_ms > 0 && !self.is_saturated && lowest >= if self.is_slow() { slow_ms / 2 } else { slow_ms };
         self.sync_latency =
             SyncLatency { sustained_ms: if is_slow { lowest } else { 0 }, peak_ms: latencies.max().unwrap_or(0) };
     }
@@ -202,7 +211,7 @@ mod tests {
     /// Samples `latency_ms` every 250 ms during `times`, and returns the times at which the disk counted as slow.
     fn slow_times(health: &mut DiskHealth, times: Range<u64>, latency_ms: impl Fn(u64) -> u64) -> Vec<u64> {
         let is_slow = |now_ms: &u64| {
-            health.sample_latency(latency_ms(*now_ms), 500, *now_ms);
+            health.sample_latency(latency_ms(*now_ms), None, 500, *now_ms);
             health.is_slow()
         };
         times.step_by(250).filter(is_slow).collect()
@@ -224,6 +233,19 @@ mod tests {
         let mut health = DiskHealth::default();
         assert!(slow_times(&mut health, 0..60_000, |now_ms| now_ms % 4_000).is_empty());
         assert!(slow_times(&mut health, 90_000..91_000, |_| 30_000).is_empty());
+    }
+
+    #[test]
+    fn saturated_disk_is_slow_only_after_it_stops_completing_io() {
+        let mut health = DiskHealth::default();
+        let first_slow_ms = (0..40_000).step_by(250).find(|&now_ms: &u64| {
+            let bytes = 125_000 * now_ms.min(30_000);
+            let io = IoCounters { device_bytes: bytes, device_operations: 0, process_bytes: bytes };
+            health.sample_latency(now_ms, Some(io), 500, now_ms);
+            assert_eq!(health.sync_latency.peak_ms, now_ms, "a saturated disk must not appear to be fast");
+            health.is_slow()
+        });
+        assert_eq!(first_slow_ms, Some(31_750));
     }
 
     #[test]

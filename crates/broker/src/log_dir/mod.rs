@@ -15,6 +15,7 @@ mod page_cache;
 mod partition_dirs;
 mod removal;
 mod reserve;
+mod saturation;
 mod strays;
 mod unclean;
 

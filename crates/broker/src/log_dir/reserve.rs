@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
-use chronik_env::fs::{Dir, DirEntry, DirLock, Disk, File, OpenMode, Space, is_disk_full};
+use chronik_env::fs::{Dir, DirEntry, DirLock, Disk, File, IoMeter, OpenMode, Space, is_disk_full};
 use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_storage::journal::{self, Journal};
 use parking_lot::Mutex;
@@ -302,6 +302,10 @@ impl Disk for ReservingDisk {
 
     fn page_cache_id(&self, dir: &Path) -> Option<String> {
         self.0.disk.page_cache_id(dir)
+    }
+
+    fn io_meter(&self, dir: &Path) -> Option<IoMeter> {
+        self.0.disk.io_meter(dir)
     }
 
     fn lock(&self, dir: &Path, name: &str) -> io::Result<Option<Box<dyn DirLock>>> {

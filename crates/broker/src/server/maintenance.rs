@@ -1,6 +1,7 @@
 //! Periodic background tasks: disk checks, checkpoints, retention, compaction, scrubbing and ISR shrinking.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use chronik_env::fs::Disk;
@@ -54,8 +55,9 @@ async fn run_disk_check(broker: Arc<MaintenanceContext>, timer: Arc<SyncTimer>) 
 
 async fn sample_latency(broker: Arc<MaintenanceContext>, checks: Arc<SyncTimer>) {
     sleep(if has_peers(&broker) { LATENCY_SAMPLE_INTERVAL } else { CHECK_INTERVAL }).await;
-    let timers = [&*checks, &broker.controller.log().metrics().flushes];
-    broker.dir.sample_latency(timers, broker.network.settings.config().slow_sync_ms);
+    let metrics = broker.controller.log().metrics();
+    broker.dir.sample_latency([&checks, &metrics.flushes], broker.network.settings.config().slow_sync_ms);
+    metrics.is_disk_saturated.store(broker.dir.health().is_saturated, Ordering::Relaxed);
 }
 
 fn has_peers(broker: &MaintenanceContext) -> bool {

@@ -96,8 +96,8 @@ pub(super) const KEYS: &[Key] = &[
          reserve.").is(Extension),
     broker("log.dirs.slow.sync.ms", Long, Some("500"), AtLeast(0), ClusterWide,
         "The fsync latency at which the disk counts as slow, if it lasts for four seconds. The controller fences a \
-         broker with a slow or stalled disk if most brokers have disks that are at least four times as fast. 0 \
-         disables the check.").is(Extension),
+         broker with a slow or stalled disk if most brokers have disks that are at least four times as fast. A disk \
+         that is only saturated does not count as slow. 0 disables the check.").is(Extension),
     broker("log.flush.interval.messages", Long, Some("9223372036854775807"), AtLeast(1), ClusterWide,
         "Number of appended records that triggers a flush of a log. Chronik ignores this setting; `flush.mode` \
          controls when it calls fsync."),

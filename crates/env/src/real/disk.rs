@@ -14,7 +14,7 @@ use rustix::fs::{FallocateFlags, FlockOperation};
 use rustix::io::Errno;
 use tokio::runtime::Handle;
 
-use crate::fs::{Dir, DirEntry, DirLock, Disk, File, OpenMode, Space};
+use crate::fs::{Dir, DirEntry, DirLock, Disk, File, IoMeter, OpenMode, Space};
 use crate::task::debug_assert_may_block;
 
 /// The maximum number of buffers in a vectored write whose `IoSlice`s are kept on the stack. A write with more buffers
@@ -156,6 +156,13 @@ impl Disk for RealDisk {
         let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
         let mount = superblock_id(dir).or_else(|| mount_id(dir))?;
         Some(format!("{}/{mount}", boot_id.trim()))
+    }
+
+    fn io_meter(&self, dir: &Path) -> Option<IoMeter> {
+        let device = rustix::fs::stat(dir).ok()?.st_dev;
+        let path = format!("/sys/dev/block/{}:{}/stat", rustix::fs::major(device), rustix::fs::minor(device));
+        let meter: IoMeter = Box::new(move || super::usage::io_counters(&path));
+        meter().map(|_| meter)
     }
 
     fn lock(&self, dir: &Path, name: &str) -> io::Result<Option<Box<dyn DirLock>>> {

@@ -1,11 +1,14 @@
-//! Reads the resource usage of this process from `/proc/self` on Linux.
+//! Reads the resource usage of this process and its disk from `/proc` and `/sys` on Linux.
 
 use std::fs;
 
+use crate::fs::IoCounters;
 use crate::task::Usage;
 
 /// The unit of CPU time in `/proc` (`USER_HZ`), which is 100 ticks per second on all supported platforms.
 const TICKS_PER_SECOND: f64 = 100.0;
+/// The unit of a block device's statistics, regardless of its real sector size.
+const SECTOR_BYTES: u64 = 512;
 
 /// Returns the resource usage of this process, or `None` if `/proc` is not available.
 pub(super) fn current(worker_busy_seconds: f64) -> Option<Usage> {
@@ -16,6 +19,22 @@ pub(super) fn current(worker_busy_seconds: f64) -> Option<Usage> {
         open_files: fs::read_dir("/proc/self/fd").ok()?.count() as u64,
         disk_bytes: fs::read_to_string("/proc/self/io").ok().and_then(|io| disk_bytes(&io)),
         worker_busy_seconds,
+    })
+}
+
+/// Returns the counters of this process and of the block device whose statistics are at `stat_path`.
+pub(super) fn io_counters(stat_path: &str) -> Option<IoCounters> {
+    parse_io_counters(&fs::read_to_string(stat_path).ok()?, &fs::read_to_string("/proc/self/io").ok()?)
+}
+
+fn parse_io_counters(device_stat: &str, process_io: &str) -> Option<IoCounters> {
+    let fields: Vec<u64> = device_stat.split_whitespace().map_while(|field| field.parse().ok()).collect();
+    let [reads, _, read_sectors, _, writes, _, written_sectors] = *fields.first_chunk()?;
+    let (read_bytes, written_bytes) = disk_bytes(process_io)?;
+    Some(IoCounters {
+        device_bytes: (read_sectors + written_sectors) * SECTOR_BYTES,
+        device_operations: reads + writes,
+        process_bytes: read_bytes + written_bytes,
     })
 }
 
@@ -37,6 +56,14 @@ fn cpu_ticks(stat: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn io_counters_add_reads_and_writes() {
+        let io = "rchar: 9\nread_bytes: 100\nwrite_bytes: 20\ncancelled_write_bytes: 9\n";
+        let expected = IoCounters { device_bytes: 24 * 512, device_operations: 3, process_bytes: 120 };
+        assert_eq!(parse_io_counters("   1  9  8  9  2  9  16  9  9  9  9\n", io), Some(expected));
+        assert_eq!(parse_io_counters("1 9 8", io), None);
+    }
 
     #[test]
     fn cpu_time_is_parsed_after_any_command_name() {

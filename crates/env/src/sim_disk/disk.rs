@@ -10,7 +10,7 @@ use super::op::{Inode, Op};
 use super::paths::{child, components, lookup, resolve};
 use super::tree::Node;
 use super::{Inner, SimDisk};
-use crate::fs::{Dir, DirEntry, DirLock, Disk, File, OpenMode, Space};
+use crate::fs::{Dir, DirEntry, DirLock, Disk, File, IoMeter, OpenMode, Space};
 
 impl Disk for SimDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
@@ -181,6 +181,11 @@ impl Disk for SimDisk {
 
     fn page_cache_id(&self, _dir: &Path) -> Option<String> {
         Some(self.0.lock().state.power_losses.to_string())
+    }
+
+    fn io_meter(&self, _dir: &Path) -> Option<IoMeter> {
+        let disk = self.clone();
+        Some(Box::new(move || Some(disk.0.lock().io_counters)))
     }
 
     fn lock(&self, dir: &Path, name: &str) -> io::Result<Option<Box<dyn DirLock>>> {

@@ -56,6 +56,7 @@ pub use gate::Gate;
 pub use history::{History, Replay};
 pub use op::{Inode, Op, ROOT};
 
+use crate::fs::IoCounters;
 use faults::Faults;
 use gate::ClosedGate;
 use rng::Rng;
@@ -89,6 +90,7 @@ struct Inner {
     unsynced_renames: Vec<PathBuf>,
     /// Simulated bad sectors, as (inode, page index). Reading such a page fails until it is completely overwritten.
     unreadable: BTreeSet<(Inode, u64)>,
+    io_counters: IoCounters,
 }
 
 impl SimDisk {
@@ -119,7 +121,15 @@ impl SimDisk {
             recording: None,
             unsynced_renames: Vec::new(),
             unreadable: BTreeSet::new(),
+            io_counters: IoCounters::default(),
         })))
+    }
+
+    /// Reports that the device has transferred `bytes` for this process. No other call changes the [`IoCounters`].
+    pub fn count_io(&self, bytes: u64) {
+        let counters = &mut self.0.lock().io_counters;
+        counters.device_bytes += bytes;
+        counters.process_bytes += bytes;
     }
 
     /// Simulates a crash and restart. Open handles become stale, locks are released, and `mode` determines which

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use chronik_env::task::{Pool, blocking, blocking_on};
@@ -338,11 +339,13 @@ impl Driver {
     }
 
     /// Transfers leadership if this node's flush takes several times as long as a majority of the voters needed for the
-    /// same entries. If all disks are slow, the others are not far ahead, and leadership stays here.
+    /// same entries. If all disks are slow, the others are not far ahead, and leadership stays here. It also stays
+    /// while the disk is saturated.
     fn resign_if_stalled(&mut self) {
         let Some(voter) = self.flush_job.as_ref().and_then(|_| self.engine.voter_ahead()) else { return };
         let overtaken_at = *self.overtaken_at.get_or_insert(self.tick);
-        if self.tick - overtaken_at >= MAX_FLUSH_LAG_TICKS.max(3 * (overtaken_at - self.flush_started.1)) {
+        let is_late = self.tick - overtaken_at >= MAX_FLUSH_LAG_TICKS.max(3 * (overtaken_at - self.flush_started.1));
+        if is_late && !self.cx.published.metrics().is_disk_saturated.load(Ordering::Relaxed) {
             tracing::warn!(
                 elapsed_ms = (self.tick - self.flush_started.1) * TICK_MS,
                 "a write to the metadata log has not finished, although the other voters have finished it; this \

@@ -103,6 +103,33 @@ fn no_node_is_fenced_if_all_disks_are_slow() {
     }
 }
 
+#[test]
+fn saturated_controller_keeps_its_roles_until_its_disk_stalls() {
+    run_cluster(async |brokers, nodes @ [busy, other, _]| {
+        let mut client = create_replicated_topic(&brokers, &nodes).await;
+        let disk = brokers.with_cluster(move |cluster| cluster.disk(busy)).await;
+        let saturate = async |seconds: u32| {
+            for _ in 0..10 * seconds {
+                disk.count_io(12_500_000);
+                sleep(Duration::from_millis(100)).await;
+            }
+        };
+        saturate(3).await;
+        brokers.with_cluster(|cluster| cluster.trace().take()).await;
+
+        delay_disk(&brokers, busy, Duration::from_secs(3)).await;
+        tokio::join!(saturate(15), client.alter_config("t", "retention.ms", "-1"));
+        let trace = brokers.with_cluster(|cluster| cluster.trace().take()).await;
+        let events = ["the disk is slow", "broker fenced", "starting a metadata quorum election", "shrank the ISR"];
+        assert_eq!(events.map(|event| count(&trace, event)), [0; 4], "{}", trace.join("\n"));
+
+        delay_disk(&brokers, busy, STALL).await;
+        let started = Instant::now();
+        until_fenced(&brokers, other, busy).await;
+        assert!(started.elapsed() < FAILOVER_LIMIT, "{:?}", started.elapsed());
+    });
+}
+
 /// The node keeps receiving Raft heartbeats, but they never tell it that it is fenced.
 #[test]
 fn node_that_cannot_send_disconnects_its_clients() {
