@@ -12,8 +12,8 @@ const RATE_WINDOW_MS: u64 = 2_000;
 const MIN_BYTES_PER_SECOND: u64 = 25_000_000;
 /// The rate of operations that explains long fsyncs. It is a third of the same baseline.
 const MIN_OPERATIONS_PER_SECOND: u64 = 1_000;
-/// The number of bytes that this process must have read or written within `LOAD_WINDOW_MS`. With less, the load belongs
-/// to another process, and a failover escapes it.
+/// The number of bytes that this process must have read or written within `LOAD_WINDOW_MS`. With less, or with less
+/// than half of the device's bytes, the load belongs to another process, and a failover escapes it.
 const MIN_PROCESS_BYTES: u64 = 32_000_000;
 /// The time in milliseconds for which a write may keep the device busy, including its time in the page cache.
 const LOAD_WINDOW_MS: u64 = 2 * MAX_LATENCY_MS;
@@ -37,7 +37,8 @@ impl IoHistory {
         let per_second = |from: u64, to: u64| to.saturating_sub(from).saturating_mul(1_000) / (now_ms - start_ms);
         let is_busy = per_second(start.device_bytes, counters.device_bytes) >= MIN_BYTES_PER_SECOND
             || per_second(start.device_operations, counters.device_operations) >= MIN_OPERATIONS_PER_SECOND;
-        let has_load = counters.process_bytes.saturating_sub(oldest.process_bytes) >= MIN_PROCESS_BYTES;
+        let min_bytes = MIN_PROCESS_BYTES.max(counters.device_bytes.saturating_sub(oldest.device_bytes) / 2);
+        let has_load = counters.process_bytes.saturating_sub(oldest.process_bytes) >= min_bytes;
         is_busy && has_load && latency_ms < MAX_LATENCY_MS
     }
 }
@@ -82,9 +83,10 @@ mod tests {
     }
 
     #[test]
-    fn load_of_another_process_does_not_count_for_an_idle_node() {
+    fn load_of_another_process_does_not_count() {
         assert_eq!(saturated_period(|ms| [125_000 * ms, 3 * ms, 100 * ms, 900]), None);
-        let period = saturated_period(|ms| [125_000 * ms, 3 * ms, MIN_PROCESS_BYTES * ms.min(1), 900]);
+        assert_eq!(saturated_period(|ms| [125_000 * ms, 3 * ms, 42_000 * ms, 900]), None);
+        let period = saturated_period(|ms| [500 * ms, 3 * ms, MIN_PROCESS_BYTES * ms.min(1), 900]);
         assert_eq!(period, Some((2_000, LOAD_WINDOW_MS)));
     }
 }

@@ -28,6 +28,9 @@ use crate::log_dir::LogDir;
 
 /// Maximum number of entries in `uncommitted_appends`. The limit is reached only if the high watermark stalls.
 const MAX_UNCOMMITTED_APPENDS: usize = 16_384;
+/// The unflushed bytes at which a log starts an fsync that nothing waits for. A much larger one would occupy the disk
+/// for seconds, and delay the fsyncs of the metadata log and of other partitions.
+const MAX_UNFLUSHED_BYTES: u64 = 16 << 20;
 /// The size in bytes of the record in a marker.
 const MARKER_RECORD_BYTES: usize = 17;
 
@@ -380,6 +383,12 @@ impl DurableLog {
     /// Returns whether `flush.mode` is `sync` and the log has records that the journal cannot make durable.
     pub(super) fn awaits_sync(&self) -> bool {
         self.config.flush_mode == FlushMode::Sync && self.log.needs_flush()
+    }
+
+    /// Returns whether an fsync should start: for an acknowledgment, to free file descriptors, or to keep it small.
+    pub(super) fn is_sync_due(&self) -> bool {
+        let unflushed_bytes = self.appended_bytes - self.pacer.covered_bytes;
+        self.awaits_sync() || self.should_sync() || unflushed_bytes >= MAX_UNFLUSHED_BYTES
     }
 
     /// Returns whether an fsync is queued or running.

@@ -48,7 +48,7 @@ impl Partition {
     /// Starts an fsync of the segment files if the flush settings require one. Does not wait for it.
     pub(crate) fn start_flush(self: &Arc<Self>) {
         let mut state = self.state.lock();
-        if state.log.awaits_sync() || state.log.should_sync() {
+        if state.log.is_sync_due() {
             self.schedule_sync(&mut state);
         }
     }
@@ -176,7 +176,7 @@ impl Partition {
     /// Schedules the journal commit and the fsync that the appended records need. If the data directory has failed,
     /// fails the waiting produce requests instead.
     pub(super) fn make_durable(self: &Arc<Self>, state: &mut State) {
-        if state.log.awaits_sync() || state.log.should_sync() {
+        if state.log.is_sync_due() {
             self.schedule_paced_sync(state);
         }
         if state.log.queue_commit() {

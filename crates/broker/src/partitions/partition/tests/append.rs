@@ -95,3 +95,16 @@ async fn small_fsync_of_a_busy_log_waits_for_its_timer() {
     assert_eq!(partition.offsets().high_watermark, 22);
     assert!(fixture.syncs.is_idle());
 }
+
+#[test]
+fn async_log_starts_a_flush_after_16_mib() {
+    let fixture = Fixture::new("async");
+    for sequence in 0..16 {
+        assert!(fixture.syncs.is_idle());
+        fixture.append_value(sequence, &vec![0; 1 << 20]).expect("the append succeeds");
+    }
+    assert_eq!(fixture.partition.offsets().high_watermark, 16);
+    fixture.syncs.run_one();
+    fixture.append(16);
+    assert!(fixture.syncs.is_idle());
+}
