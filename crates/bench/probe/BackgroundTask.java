@@ -36,6 +36,7 @@ public final class BackgroundTask {
     private static final int VALUE_BYTES = 1024;
     private static final int RECORDS_PER_SECOND = 40_000;
     private static final int GROUPS = 50;
+    private static final int MAX_IN_FLIGHT = 50;
     /** Slightly above the required 10,000, because the measured rate cannot exceed the offered one. */
     private static final int COMMITS_PER_SECOND = 10_500;
 
@@ -120,19 +121,23 @@ public final class BackgroundTask {
             List<KafkaConsumer<ByteBuffer, ByteBuffer>> consumers, TopicPartition partition, double seconds) {
         long start = System.nanoTime();
         long round = 0;
+        var inFlight = new HashMap<Object, Integer>();
         while (System.nanoTime() - start < seconds * 1e9) {
             LockSupport.parkNanos(start + round * GROUPS * 1_000_000_000 / COMMITS_PER_SECOND - System.nanoTime());
             var offsets = Map.of(partition, new OffsetAndMetadata(++round));
             for (var consumer : consumers) {
+                if (inFlight.getOrDefault(consumer, 0) >= MAX_IN_FLIGHT) {
+                    consumer.commitSync(offsets);
+                    continue;
+                }
+                inFlight.merge(consumer, 1, Integer::sum);
                 consumer.commitAsync(offsets, (committed, error) -> {
-                    if (error != null) SustainedLoad.fail(error);
+                    if (error != null) SustainedLoad.fail(error + ", caused by " + error.getCause());
+                    inFlight.merge(consumer, -1, Integer::sum);
                 });
             }
-            // Waiting for the outstanding commits keeps them from timing out in the client if the brokers are too slow.
-            if (round % 100 == 0) consumers.forEach(consumer -> consumer.commitSync(Map.of()));
         }
         for (var consumer : consumers) {
-            consumer.commitSync(Map.of());
             long offset = consumer.committed(Set.of(partition)).get(partition).offset();
             if (offset != round) SustainedLoad.fail("read the committed offset " + offset + " instead of " + round);
         }
