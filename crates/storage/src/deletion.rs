@@ -69,7 +69,7 @@ impl SegmentDeletion {
 
         for DetachedSegment { segment, unsynced_file } in &self.segments {
             if let Some(file) = unsynced_file {
-                file.sync_data()?;
+                self.shared.sync_segment(&**file)?;
             }
             disk.remove_file(&segment.path(&self.shared))?;
             // Without this fsync, a crash could reorder the deletions.

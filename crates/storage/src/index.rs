@@ -96,6 +96,27 @@ impl Indexes {
         thinned
     }
 
+    /// Returns a copy that ends with the last indexed batch that starts before `position`. To extend it, add that batch
+    /// again and then the later ones.
+    pub fn before(&self, position: u64) -> Indexes {
+        let mut kept = Indexes::new(self.base_offset);
+        kept.offsets.extend(self.offsets.iter().take_while(|entry| u64::from(entry.position) < position));
+        let last = kept.offsets.last().map(|entry| entry.relative);
+        kept.times.extend(self.times.iter().take_while(|entry| Some(entry.relative) <= last));
+        if let Some(time) = kept.times.last() {
+            kept.max_timestamp = time.timestamp;
+            kept.max_timestamp_offset = self.base_offset + i64::from(time.relative);
+        }
+        kept
+    }
+
+    /// Returns the range of positions at which the batch with `offset` can start, as (lowest, highest).
+    pub fn bounds(&self, offset: Offset) -> (u64, u64) {
+        let lowest = self.floor(offset).map_or(0, |(position, _)| position);
+        let next = self.offsets.get(self.offsets.partition_point(|entry| u64::from(entry.position) <= lowest));
+        (lowest, next.map_or(u64::MAX, |entry| entry.position.into()))
+    }
+
     pub fn base_offset(&self) -> Offset {
         self.base_offset
     }

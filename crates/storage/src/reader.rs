@@ -97,10 +97,11 @@ impl LogReader {
         let segment = &segments[at];
         let is_active = at + 1 == segments.len();
         let start = (from == segment.base_offset).then_some(0);
-        let Some(position) = start.or_else(|| segment.hint(from)).or_else(|| segment.indexed_position(from)) else {
+        let known = start.or_else(|| segment.hint(from)).map(|position| (position, position));
+        let Some((position, highest)) = known.or_else(|| segment.with_loaded_indexes(|all| all.bounds(from))) else {
             return true;
         };
-        let end = segment.size().min(position.saturating_add(max_bytes as u64));
+        let end = segment.size().min(highest.saturating_add(max_bytes as u64));
         if position >= end || is_active && segment.is_recent(position, HOT_TAIL_BYTES) {
             return false;
         }

@@ -132,10 +132,7 @@ impl Log {
         rest: Option<CorruptRange>,
         headers: &[BatchHeader],
     ) -> io::Result<()> {
-        let file = segment.file(&self.shared)?;
-        // A failed fsync leaves the disk contents unknown. The error is wrapped so that `ENOSPC` is not treated as
-        // retriable.
-        file.sync_data().map_err(io::Error::other)?;
+        self.shared.sync_segment(&*segment.file(&self.shared)?)?;
         let updated = |ranges: &Arc<Vec<CorruptRange>>| {
             let unaffected = ranges.iter().filter(|existing| *existing != range).copied();
             let mut remaining: Vec<_> = unaffected.chain(rest).collect();

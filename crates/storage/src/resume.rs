@@ -85,7 +85,7 @@ impl Log {
         };
         let aborts = self.shared.read_aborted(|list| list.with_markers_in(segment.base_offset..Offset::MAX).len());
         let cost = self.producers.len() as u64 * TAIL_BYTES_PER_PRODUCER + aborts as u64 * TAIL_BYTES_PER_ABORT;
-        if self.tail_bytes >= cost.max(MIN_TAIL_BYTES).min(interval.into())
+        if self.tail_bytes >= cost.max(MIN_TAIL_BYTES.min(interval.into()))
             && let Some(point) = self.resume_point()
         {
             self.schedule_snapshot(Some(&point));

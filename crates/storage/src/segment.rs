@@ -111,11 +111,6 @@ impl Segment {
         position >= self.written_from && self.size().saturating_sub(position) <= max_bytes
     }
 
-    /// Returns a position at or before the batch that contains `offset`, or `None` if the indexes are not in memory.
-    pub fn indexed_position(&self, offset: Offset) -> Option<u64> {
-        self.with_loaded_indexes(|indexes| indexes.floor(offset).map_or(0, |(position, _)| position))
-    }
-
     /// Calls `f` with the indexes. Returns `None` if they are not in memory.
     pub fn with_loaded_indexes<R>(&self, f: impl FnOnce(&Indexes) -> R) -> Option<R> {
         match &*self.indexes.read() {

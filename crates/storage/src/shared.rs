@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
-use chronik_env::fs::read_file;
+use chronik_env::fs::{File, read_file};
 use chronik_protocol::types::Offset;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -43,6 +43,8 @@ pub(crate) struct Shared {
     summaries: Mutex<Option<Summaries>>,
     /// A lock that lets only one flush job at a time write the log's index, snapshot and checkpoint files.
     pub aux_files_lock: Mutex<()>,
+    /// Whether an fsync of a segment has failed. The lock is held during each one.
+    has_failed_sync: Mutex<bool>,
     /// Whether the log's directory is about to be deleted. A thread holds the read lock while it accesses the log's
     /// files by path.
     abandoned: RwLock<bool>,
@@ -72,11 +74,23 @@ impl Shared {
             index_interval: AtomicU32::new(index_interval),
             summaries: Mutex::new(None),
             aux_files_lock: Mutex::new(()),
+            has_failed_sync: Mutex::new(false),
             abandoned: RwLock::new(false),
             generation: AtomicU32::new(1),
             uncleanable: AtomicU32::new(0),
             was_abandoned: AtomicBool::new(false),
         }
+    }
+
+    /// Flushes a segment file, or fails if an earlier call has failed. The kernel reports a write error only once, so
+    /// a concurrent or later fsync would succeed, and a producer snapshot would then declare lost records durable.
+    pub fn sync_segment(&self, file: &dyn File) -> io::Result<()> {
+        let mut has_failed = self.has_failed_sync.lock();
+        if *has_failed {
+            return Err(io::Error::other("an earlier fsync of this log has failed"));
+        }
+        // The error is wrapped so that callers do not treat `ENOSPC` as retriable.
+        file.sync_data().inspect_err(|_| *has_failed = true).map_err(io::Error::other)
     }
 
     pub fn log_start(&self) -> Offset {

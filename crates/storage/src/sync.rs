@@ -92,11 +92,7 @@ impl SyncTicket {
             // The log is being deleted, so its data does not need to be durable.
             return Ok(());
         }
-        // The error is wrapped so that callers do not treat `ENOSPC` as retriable. A failed fsync must never be
-        // retried.
-        for (_, file) in &self.files {
-            file.sync_data().map_err(io::Error::other)?;
-        }
+        self.files.iter().try_for_each(|(_, file)| self.shared.sync_segment(&**file))?;
         self.dirs.iter().try_for_each(|dir| dir.sync())?;
         self.shared
             .unless_abandoned(|| self.check_files_exist().and_then(|()| self.write_or_postpone_aux_files()))

@@ -14,6 +14,7 @@ use crate::corruption::{self, CorruptRange};
 use crate::diverged;
 use crate::epochs::{self, EpochCache};
 use crate::error::ChangeError;
+use crate::index::Indexes;
 use crate::listing::Listing;
 use crate::log::Log;
 use crate::names;
@@ -113,6 +114,7 @@ impl Log {
         self.snapshots.sort_unstable();
         let file = last.file(&shared)?;
         let (producers, epochs) = self.rebuild_state(&point)?;
+        let indexes = self.truncated_indexes(last, point.position)?;
         shared.with_summaries(|all| drop(all.split_off(&last.base_offset)))?;
         summary::remove(disk, &shared.dir, segments[point.segment..].iter().map(|segment| segment.base_offset))?;
         // A producer snapshot at the new log end offset tells recovery that the log is durable up to there. Without it,
@@ -122,6 +124,9 @@ impl Log {
         replace_file(disk, &shared.dir.join(names::snapshot(point.end)), &snapshot)?;
         replace_file(disk, &shared.dir.join(epochs::FILE_NAME), &epochs.encode(self.topic_id))?;
         self.truncate_files(&point, last, &*file, &*dir, saves_segments).map_err(io::Error::other)?;
+        if let Some((segment, indexes)) = self.last_segment().zip(indexes) {
+            segment.cache_indexes(&shared, Arc::new(indexes), point.position);
+        }
         (self.producers, self.epochs) = (producers, epochs);
         self.publish_epochs();
         (self.appendable, self.first_timestamp, self.changed) = (true, None, true);
@@ -247,6 +252,26 @@ impl Log {
         Ok(())
     }
 
+    /// Returns the indexes for the first `size` bytes of `segment`, unless that would take a scan of all of them.
+    fn truncated_indexes(&self, segment: &Arc<Segment>, size: u64) -> io::Result<Option<Indexes>> {
+        let kept = segment.with_loaded_indexes(|indexes| indexes.before(size));
+        let Some(mut indexes) = kept.filter(|_| self.corrupt_ranges().is_empty()) else { return Ok(None) };
+        let Some((start, last_offset)) = indexes.floor(Offset::MAX) else { return Ok(None) };
+        let mut scan = Scan::new(segment.file(&self.shared)?, size, segment.base_offset, Offset::MAX, Offset(0), &[]);
+        scan.seek_batch(start, last_offset)?;
+        loop {
+            match scan.next()? {
+                ScanItem::Batch { header, position, size } if position >= start => {
+                    indexes.add(&header, position, size, self.options.index_interval_bytes);
+                }
+                ScanItem::End => break,
+                _ => return Ok(None),
+            }
+        }
+        indexes.seal();
+        Ok(Some(indexes))
+    }
+
     /// Rebuilds the producer state and leader epoch cache as of `point`, from the latest earlier snapshot and the batch
     /// headers after it.
     fn rebuild_state(&self, point: &TruncationPoint) -> io::Result<(ProducerStates, EpochCache)> {
@@ -277,6 +302,10 @@ impl Log {
             let len = if at == point.segment { point.position } else { segment.size() };
             let mut scan =
                 Scan::new(segment.file(&self.shared)?, len, segment.base_offset, upper, verify_from, &corrupt_ranges);
+            let covered = segment.with_loaded_indexes(|indexes| indexes.floor(replay_from - 1)).flatten();
+            if let Some((position, last_offset)) = covered.filter(|_| corrupt_ranges.is_empty()) {
+                scan.seek_batch(position, last_offset)?;
+            }
             loop {
                 match scan.next()? {
                     ScanItem::Batch { header, position, size } => {

@@ -1,7 +1,7 @@
 //! Tests of recovery from the resume point in a producer snapshot.
 
 use chronik_env::fs::{Disk, replace_file};
-use chronik_env::sim_disk::{CrashMode, SimDisk};
+use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, SimDisk};
 use chronik_protocol::batch::{BatchHeader, Compression, HEADER_LEN};
 use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::{LastShutdown, Log, LogOptions, RecoveryReport, ReplicaOptions};
@@ -63,6 +63,33 @@ fn recovery_scans_and_rewrites_only_the_tail_however_long_the_log_is() {
     }
     log.close().expect("close the log");
     assert_eq!(recover(&disk).1.scanned_bytes, 0);
+}
+
+#[test]
+fn truncation_does_not_read_the_start_of_the_segment() {
+    let (disk, mut log) = written(48);
+    disk.make_unreadable(&dir().join(FIRST_SEGMENT), 0).expect("the segment exists");
+    log.truncate_to(Offset(46)).expect("truncate the log");
+    assert_eq!(header_of(&read_range(&log, 45, 46)[0]).base_offset, 45);
+    assert!(!log.reader().is_cold(Offset(44), 1) && !disk.has_failed_call());
+}
+
+#[test]
+fn flush_after_a_failed_one_writes_no_snapshot() {
+    let (disk, mut log) = written(2);
+    append_bytes(&mut log, &batch(2, Compression::None, &[NOW], 10));
+    let first = log.sync_ticket().expect("the log has unflushed records");
+    disk.inject_fault(FaultRule {
+        call: DiskCall::SyncData,
+        path_contains: FIRST_SEGMENT.into(),
+        after: 0,
+        times: 1,
+        failure: Failure::Eio,
+    });
+    assert!(first.run().is_err());
+    log.snapshot_producers();
+    assert!(log.sync_ticket().expect("the failure is not reported yet").run().is_err());
+    assert!(!names(&disk).iter().any(|name| name.ends_with(".snapshot")));
 }
 
 #[test]
