@@ -44,7 +44,7 @@ pub(crate) struct DiskHealth {
     samples: VecDeque<(u64, u64)>,
     pub(crate) sync_latency: SyncLatency,
     io_history: IoHistory,
-    /// Whether the disk's load explains its fsync latency. Such a disk does not count as slow.
+    /// Whether the disk's load explains its fsync latency. Such a disk does not become slow.
     pub(crate) is_saturated: bool,
 }
 
@@ -77,7 +77,7 @@ impl DiskHealth {
 
     /// Adds a sample of the current fsync latency. The disk becomes slow when a whole window of samples has reached
     /// `slow_ms`, and stays slow until a sample is below half of that. A `slow_ms` of 0 disables the check.
-    /// A disk is not slow while `io` shows that it is saturated.
+    /// A disk does not become slow while `io` shows that it is saturated.
     pub(super) fn sample_latency(&mut self, latency_ms: u64, io: Option<IoCounters>, slow_ms: u64, now_ms: u64) {
         self.is_saturated = io.is_some_and(|io| self.io_history.sample(io, latency_ms, now_ms));
 
@@ -92,7 +92,8 @@ impl DiskHealth {
         }
         let latencies = self.samples.iter().map(|(_, latency_ms)| *latency_ms);
         let lowest = latencies.clone().min().filter(|_| self.samples.front().is_some_and(is_old)).unwrap_or(0);
-        let is_slow = slow_ms > 0 && !self.is_saturated && lowest >= if self.is_slow() { slow_ms / 2 } else { slow_ms };
+        let exceeds = if self.is_slow() { lowest >= slow_ms / 2 } else { lowest >= slow_ms && !self.is_saturated };
+        let is_slow = slow_ms > 0 && exceeds;
         self.sync_latency =
             SyncLatency { sustained_ms: if is_slow { lowest } else { 0 }, peak_ms: latencies.max().unwrap_or(0) };
     }
@@ -246,6 +247,10 @@ mod tests {
             health.is_slow()
         });
         assert_eq!(first_slow_ms, Some(31_750));
+
+        let burst = IoCounters { device_bytes: 1 << 40, device_operations: 0, process_bytes: 1 << 40 };
+        health.sample_latency(900, Some(burst), 500, 32_000);
+        assert!(health.is_saturated && health.is_slow(), "only a lower latency ends the slow state");
     }
 
     #[test]

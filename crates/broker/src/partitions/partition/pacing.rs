@@ -7,10 +7,14 @@ use tokio::time::Instant;
 
 /// The size in bytes from which an fsync starts at once.
 const FULL_SYNC_BYTES: u64 = 128 << 10;
-/// The interval between two smaller fsyncs, as a multiple of their mean duration. It is negligible on a fast disk, and
-/// grows if the disk throttles requests.
+/// The interval between two smaller fsyncs, as a multiple of their mean duration. It grows if the disk throttles
+/// requests.
 const INTERVAL_FACTOR: u32 = 4;
 const MAX_INTERVAL: Duration = Duration::from_millis(8);
+/// The resolution of a timer. A shorter delay is skipped, so a fast disk has none.
+const MIN_DELAY: Duration = Duration::from_millis(1);
+/// The most that one fsync adds to the mean, so that a single stall is soon forgotten.
+const MAX_DURATION: Duration = Duration::from_millis(32);
 /// The number of recent fsyncs that dominate the mean duration.
 const MEAN_WINDOW: u32 = 16;
 
@@ -28,7 +32,7 @@ pub(super) struct SyncPacer {
 
 impl SyncPacer {
     pub fn on_end(&mut self, now: Instant) {
-        let duration = self.queued_at.map_or(Duration::ZERO, |queued_at| now - queued_at);
+        let duration = self.queued_at.map_or(Duration::ZERO, |queued_at| MAX_DURATION.min(now - queued_at));
         self.mean_duration = (self.mean_duration * (MEAN_WINDOW - 1) + duration) / MEAN_WINDOW;
     }
 
@@ -36,7 +40,8 @@ impl SyncPacer {
     pub fn delay(&self, now: Instant, appended_bytes: u64) -> Duration {
         let interval = MAX_INTERVAL.min(self.mean_duration * INTERVAL_FACTOR);
         let last = self.queued_at.filter(|_| appended_bytes - self.covered_bytes < FULL_SYNC_BYTES);
-        last.map_or(Duration::ZERO, |queued_at| interval.saturating_sub(now - queued_at))
+        let delay = last.map(|queued_at| interval.saturating_sub(now - queued_at));
+        delay.filter(|delay| *delay >= MIN_DELAY).unwrap_or_default()
     }
 }
 
@@ -57,8 +62,8 @@ mod tests {
     }
 
     #[test]
-    fn delay_is_short_on_a_fast_disk_and_absent_on_a_slow_one() {
-        assert_eq!([100, 1_000, 5_000, 8_000].map(|sync_us| delay_us(sync_us, 16 << 10)), [300, 3_000, 3_000, 0]);
+    fn there_is_no_delay_on_a_fast_disk_or_on_a_slow_one() {
+        assert_eq!([300, 1_000, 5_000, 8_000].map(|sync_us| delay_us(sync_us, 16 << 10)), [0, 3_000, 3_000, 0]);
     }
 
     #[test]

@@ -54,8 +54,10 @@ impl Partition {
     }
 
     /// Returns how long a follower should wait before [`Partition::start_flush`], so that its next fetch is larger.
-    pub(crate) fn sync_delay(&self) -> Duration {
-        self.state.lock().log.sync_delay()
+    /// Returns `None` if the partition is not busy.
+    pub(crate) fn sync_delay(&self) -> Option<Duration> {
+        let log = &self.state.lock().log;
+        log.is_busy().then(|| log.sync_delay())
     }
 
     /// Waits until all appended records are durable if `flush.mode` is `sync`. A follower calls this before its next

@@ -23,6 +23,9 @@ use crate::partitions::{LeaderResponse, NextFetch, Partition, ReplicationThrottl
 /// Backoff for a partition that cannot be fetched right now, for example because the leader has not yet learned that it
 /// is the leader.
 pub(super) const PARTITION_BACKOFF: Duration = Duration::from_millis(50);
+/// How long flushes are not delayed after a partition that is not busy has received records. A delay also postpones the
+/// next fetch, which may have more records for that partition.
+const UNPACED_PERIOD: Duration = Duration::from_secs(1);
 
 struct SessionPartition {
     assignment: FollowerAssignment,
@@ -55,6 +58,8 @@ pub(super) struct ReplicaFetchSession {
     forgotten: BTreeSet<PartitionKey>,
     /// Partitions that stay out of the leader's session until their append is durable.
     pub(super) deferred: DeferredAppends,
+    /// The end of the last [`UNPACED_PERIOD`].
+    unpaced_until: Option<Instant>,
 }
 
 impl ReplicaFetchSession {
@@ -257,15 +262,24 @@ impl ReplicaFetchSession {
             }
         }
 
+        let delays = appended.iter().map(|partition| partition.sync_delay());
+        context.env.tasks.pause_thread(self.flush_delay(delays, Instant::now()));
         // All flushes are started before any is awaited, so that they run concurrently on the fsync threads.
-        let delay = appended.iter().map(|partition| partition.sync_delay()).min();
-        context.env.tasks.pause_thread(delay.unwrap_or_default());
         appended.iter().for_each(Partition::start_flush);
         appended.iter().for_each(Partition::wait_until_durable);
         // Session ID 0 means that the leader did not create a session, so the next request must be a full fetch too.
         if needs_reset || is_new && self.id == 0 {
             self.reset();
         }
+    }
+
+    /// Returns the pause before a response is flushed, given each partition's [`Partition::sync_delay`].
+    fn flush_delay(&mut self, delays: impl Iterator<Item = Option<Duration>>, now: Instant) -> Duration {
+        let shortest = delays.min();
+        if shortest == Some(None) {
+            self.unpaced_until = Some(now + UNPACED_PERIOD);
+        }
+        shortest.flatten().filter(|_| self.unpaced_until.is_none_or(|until| until <= now)).unwrap_or_default()
     }
 
     /// Makes the partitions whose deferred appends have finished due again.
@@ -394,5 +408,19 @@ mod tests {
             assert!(session.has_unopened_logs(), "the deleted log must be dropped and reopened");
         });
         running.stop();
+    }
+
+    #[test]
+    fn lightly_loaded_partition_suspends_the_delay_of_busy_ones() {
+        let mut session = ReplicaFetchSession::default();
+        let start = Instant::now();
+        let mut delay_ms = |delays_ms: &[Option<u64>], at_ms| {
+            let delays = delays_ms.iter().map(|delay_ms| delay_ms.map(Duration::from_millis));
+            session.flush_delay(delays, start + Duration::from_millis(at_ms)).as_millis()
+        };
+        assert_eq!(delay_ms(&[Some(5), Some(3)], 0), 3);
+        assert_eq!(delay_ms(&[Some(5), None], 10), 0);
+        assert_eq!(delay_ms(&[Some(5)], 1_000), 0);
+        assert_eq!(delay_ms(&[Some(5)], 1_010), 5);
     }
 }
