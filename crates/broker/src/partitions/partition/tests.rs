@@ -151,6 +151,19 @@ impl Fixture {
         assert_eq!(self.partition.repair(&self.partition.ranges_to_repair()[0], &batch, 0), Some(true));
     }
 
+    /// Runs the queued fsync, and calls `action` after it has started.
+    fn during_fsync(&self, action: impl FnOnce()) {
+        std::thread::scope(|scope| {
+            let gate = self.disk.block_calls(DiskCall::SyncData, ".log");
+            let fsync = scope.spawn(|| self.syncs.run_one());
+            while gate.blocked_calls() == 0 {
+                assert!(!fsync.is_finished(), "the job should flush a segment");
+                std::thread::yield_now();
+            }
+            action();
+        });
+    }
+
     fn set_flush_mode(&self, mode: &str) {
         self.partition.set_config(config(mode), LogOptions::default());
     }
@@ -371,20 +384,21 @@ fn deletion_on_a_full_disk_does_not_look_like_a_loss_after_a_crash() {
 fn switch_to_sync_mode_flushes_records_after_pending_fsync() {
     let fixture = Fixture::new("sync");
     let first = fixture.append(0).ack;
-    fixture.set_flush_mode("async");
-    assert!(
-        first.expect("the first append waits for an fsync").try_recv().is_ok(),
-        "switching to async mode must acknowledge waiting appends"
-    );
-    assert!(fixture.append(1).ack.is_none(), "async mode acknowledges without an fsync");
-    fixture.set_flush_mode("sync");
-    fixture.syncs.run_one();
+    fixture.during_fsync(|| {
+        fixture.set_flush_mode("async");
+        assert!(
+            first.expect("the first append waits for an fsync").try_recv().is_ok(),
+            "switching to async mode must acknowledge waiting appends"
+        );
+        assert!(fixture.append(1).ack.is_none(), "async mode acknowledges without an fsync");
+        fixture.set_flush_mode("sync");
+    });
     assert_eq!(fixture.partition.state.lock().log.synced_offset(), 1);
     fixture.syncs.run_one();
     assert_eq!(
         fixture.partition.state.lock().log.synced_offset(),
         2,
-        "the second fsync covers the record appended after the first was queued"
+        "the second fsync covers the record appended after the first had started"
     );
     assert!(fixture.syncs.is_idle());
 }
@@ -409,10 +423,10 @@ fn bytes_are_readable_once_below_high_watermark() {
     let fixture = Fixture::new("sync");
     let readable = || (fixture.partition.published.readable_bytes(), fixture.partition.offsets().high_watermark);
     fixture.append(0);
-    // The second record is appended while the fsync of the first is pending.
-    fixture.append(1);
-    assert_eq!(readable(), (0, Offset(0)));
-    fixture.syncs.run_one();
+    fixture.during_fsync(|| {
+        fixture.append(1);
+        assert_eq!(readable(), (0, Offset(0)));
+    });
     let (first, _) = readable();
     assert_eq!(readable(), (fixture.partition.with_log(|log| log.size_bytes()) / 2, Offset(1)));
     fixture.syncs.run_one();
