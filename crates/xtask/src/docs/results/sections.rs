@@ -25,8 +25,54 @@ pub enum Lines {
     Matching(&'static str, &'static str),
 }
 
+const FULL_SPEED: &str = "1 node, limited disk, 6 partitions, full speed";
+const PACED: &str = "1 node, limited disk, 6 partitions, 82 MB/s";
+const KEYED: &str = "1 node, limited disk, 1,000 keyed partitions, full speed";
+const KEYED_PACED: &str = "1 node, limited disk, 1,000 keyed partitions, 20 MB/s";
+const UNLIMITED: &str = "1 node, unlimited disk, 6 partitions, full speed";
+const BACKLOG: &str = "1 node, backlog, limited disk, 6 partitions, 20 MB/s";
+const CLEANUP: &str = "1 node, cleanup, limited disk, 6 partitions, 20 MB/s";
+const REPLICA: &str = "3 nodes, replica, limited disk, 6 partitions, 20 MB/s";
+const COMMITS: &str = "3 nodes, commits, limited disk, 6 partitions, 20 MB/s";
+
 #[rustfmt::skip]
-pub const SECTIONS: [Section; 10] = [
+pub const SECTIONS: [Section; 14] = [
+    Section { name: "sustained", views: &[
+        Table(Named(&[
+            ("6 partitions, full speed (MB/s)", FULL_SPEED, "MB/s"),
+            ("The same: bytes written for each byte of records", FULL_SPEED, "device bytes/record byte"),
+            ("6 partitions, 82 MB/s: p50 (ms)", PACED, "p50 ms"),
+            ("The same: p99 (ms)", PACED, "p99 ms"),
+            ("1,000 partitions with keys, 20 MB/s: p50 (ms)", KEYED_PACED, "p50 ms"),
+            ("The same: p99 (ms)", KEYED_PACED, "p99 ms"),
+            ("The same: device writes per second", KEYED_PACED, "device writes/s"),
+            ("1,000 partitions with keys, full speed (MB/s)", KEYED, "MB/s"),
+            ("Unlimited disk, 6 partitions, full speed (MB/s)", UNLIMITED, "MB/s"),
+            ("The same: broker CPU time (s/GB)", UNLIMITED, "broker CPU s/GB"),
+        ])),
+    ] },
+    Section { name: "offered-load", views: &[
+        Chart("offered-load", "Produce latency by offered load on a disk with 125 MB/s, p99 in ms (lower is better)",
+            Named(&[
+                ("20 MB/s", "1 node, limited disk, 6 partitions, 20 MB/s", "p99 ms"),
+                ("50 MB/s", "1 node, limited disk, 6 partitions, 50 MB/s", "p99 ms"),
+                ("80 MB/s", "1 node, limited disk, 6 partitions, 80 MB/s", "p99 ms"),
+                ("110 MB/s", "1 node, limited disk, 6 partitions, 110 MB/s", "p99 ms"),
+            ])),
+    ] },
+    Section { name: "background", views: &[
+        Table(Named(&[
+            ("A consumer reads a backlog from the disk (MB/s)", BACKLOG, "background MB/s"),
+            ("The producers' p99 meanwhile (ms)", BACKLOG, "p99 ms"),
+            ("Retention and compaction (MB/s)", CLEANUP, "background MB/s"),
+            ("The producers' p99 meanwhile (ms)", CLEANUP, "p99 ms"),
+            ("Three nodes: a new replica catches up (MB/s)", REPLICA, "background MB/s"),
+            ("The producers' p99 meanwhile (ms)", REPLICA, "p99 ms"),
+            ("Three nodes: offset commits per second, of 10,500 offered", COMMITS, "per s"),
+            ("The producers' p99 meanwhile (ms)", COMMITS, "p99 ms"),
+        ])),
+    ] },
+    Section { name: "power-loss", views: &[Table(Matching("", "first ack ms"))] },
     Section { name: "java", views: &[
         Chart("java-1-node", "Java producer, one node: records per second (higher is better)",
             Matching("1 node", "per s")),
