@@ -293,7 +293,7 @@ fn journal_grows_and_shrinks_with_the_number_of_logs() {
     assert!(directory.journal.growth_bytes() > 0, "a replay still needs space for the sealed file");
     assert!(directory.journal.fill_ratio() < 1.0);
     directory.journal.set_max_bytes(CHECKPOINT_BYTES);
-    assert!(directory.journal.fill_ratio() >= 1.0, "the checkpoint must not pause while the journal has no room");
+    assert!(directory.journal.fill_ratio() >= 1.0, "the checkpoint must not pause while the journal is full");
     directory.checkpoint();
     assert_eq!(directory.journal.growth_bytes(), 0);
 }
