@@ -6,7 +6,6 @@
 //       The warm-up has the same rate, unless warm_up_mb_per_s is set.
 //   read BOOTSTRAP TOPIC records=N
 //       Reads the whole topic, and fails unless it has N records. N is the `total` that `produce` printed.
-//   create BOOTSTRAP TOPIC [partitions=6] [replicas=1]
 
 import java.nio.ByteBuffer;
 import java.time.Duration;
@@ -17,8 +16,6 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.SplittableRandom;
 import java.util.concurrent.locks.LockSupport;
-import org.apache.kafka.clients.admin.Admin;
-import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
@@ -34,7 +31,7 @@ public final class SustainedLoad {
 
     private final Map<String, String> options = new HashMap<>(Map.of(
         "producers", "4", "keys", "false", "mb_per_s", "0", "warm_up_s", "10", "seconds", "60", "pause", "false",
-        "records", "0", "partitions", "6", "replicas", "1", "warm_up_mb_per_s", ""));
+        "records", "0", "warm_up_mb_per_s", ""));
     private final Map<String, Object> config = new HashMap<>();
     private final String topic;
 
@@ -44,13 +41,12 @@ public final class SustainedLoad {
         switch (args[0]) {
             case "produce" -> load.produce();
             case "read" -> load.read();
-            case "create" -> load.create();
             default -> fail("unknown mode " + args[0]);
         }
     }
 
     private SustainedLoad(String[] args) {
-        if (args.length < 3) fail("usage: produce|read|create BOOTSTRAP TOPIC [NAME=VALUE...]");
+        if (args.length < 3) fail("usage: produce|read BOOTSTRAP TOPIC [NAME=VALUE...]");
         config.put("bootstrap.servers", args[1]);
         topic = args[2];
         for (int i = 3; i < args.length; i++) {
@@ -67,13 +63,6 @@ public final class SustainedLoad {
 
     private double number(String name) {
         return Double.parseDouble(options.get(name));
-    }
-
-    private void create() throws Exception {
-        try (var admin = Admin.create(config)) {
-            var request = new NewTopic(topic, (int) number("partitions"), (short) number("replicas"));
-            admin.createTopics(List.of(request)).all().get();
-        }
     }
 
     private void produce() throws Exception {
