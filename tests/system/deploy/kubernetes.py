@@ -110,6 +110,9 @@ class Kubernetes:
 
     def __exit__(self, *_: object) -> None:
         self.cleanup.close()
+        # Pytest shows this only if the test has failed.
+        for log in sorted(self.work.glob("pods/*/output.log")):
+            print(log.parent.name, *log.read_text().splitlines()[-3:], sep="\n  ")
         assert not self.problems, "\n".join(self.problems)
 
     def stop_nodes(self, watcher: threading.Thread) -> None:
@@ -159,7 +162,9 @@ class Kubernetes:
             "--secure-port=0",
         ]
         start("kube-controller-manager", *common, f"--controllers={CONTROLLERS}")
-        start("kube-scheduler", *common)
+        # The scheduler can miss that a pod's claim was bound, and by default retries only after five minutes
+        # (kubernetes/kubernetes#73216). With this option, it retries within 30 seconds.
+        start("kube-scheduler", *common, "--pod-max-in-unschedulable-pods-duration=1s")
 
     def request(self, method: str, path: str, body: object = None) -> Any:
         """Calls the API. Raises `FileNotFoundError` for status 404, and `FileExistsError` for a conflict."""

@@ -11,7 +11,8 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-nodes
-  # A pod becomes ready only when a majority is running. An update still replaces one pod at a time.
+  # A pod becomes ready only when a majority is running, and in a new cluster only when all pods are. An update still
+  # replaces one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
