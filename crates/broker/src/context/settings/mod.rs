@@ -79,7 +79,13 @@ impl LiveSettings {
             check_dynamic_path(&self.static_settings.load(), entry, &canonicalize)?;
         }
         let settings = self.static_settings.load().with_dynamic(pairs(cluster_wide), pairs(per_broker));
-        BrokerConfig::resolve(&settings).map(|config| (settings, config))
+        // The settings alone do not determine these fields.
+        let BrokerConfig { data_dir, initial_topics, cluster_id, memory_limit_bytes, usable_memory_bytes, .. } =
+            BrokerConfig::clone(&self.static_config.load());
+        let resolved = BrokerConfig::resolve(&settings)?;
+        let config =
+            BrokerConfig { data_dir, initial_topics, cluster_id, memory_limit_bytes, usable_memory_bytes, ..resolved };
+        Ok((settings, config))
     }
 
     /// Checks that a dynamic config, given as its key and value, names no file that this broker does not allow.
@@ -152,4 +158,21 @@ impl LiveSettings {
 
 pub(crate) fn pairs(configs: &Configs) -> impl Iterator<Item = (&str, &str)> {
     configs.iter().map(|(key, value)| (key.as_str(), value.as_str()))
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_env::sim_disk::SimDisk;
+
+    use super::*;
+
+    #[test]
+    fn refresh_keeps_the_memory_limits() {
+        let settings = Settings::defaults();
+        let defaults = BrokerConfig::resolve(&settings).expect("the defaults should be valid");
+        let config = BrokerConfig { memory_limit_bytes: Some(2), usable_memory_bytes: Some(1), ..defaults };
+        let live = LiveSettings::new(settings, config, Arc::new(SimDisk::new(1)));
+        live.refresh(&Image::default());
+        assert_eq!((live.config().memory_limit_bytes, live.config().usable_memory_bytes), (Some(2), Some(1)));
+    }
 }
