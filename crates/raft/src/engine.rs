@@ -13,6 +13,7 @@ use crate::deferral::{Deferral, MAX_INFLIGHT_MESSAGES};
 use crate::elections::{ElectionCause, ElectionTracker};
 use crate::fault_injection::{self, Fault, is_injected};
 use crate::message::{self, MessageError};
+use crate::slow_votes::SlowVotes;
 use crate::store::{self, Store};
 use crate::types::{
     EngineOptions, LogEntry, MemberChange, MemberId, OutgoingMessage, RestoredState, Role, Snapshot, Vote, epoch,
@@ -134,6 +135,7 @@ pub struct Engine {
     election_tracker: ElectionTracker,
     lost_entries: LostEntriesDetector,
     deferral: Deferral,
+    slow_votes: SlowVotes,
 }
 
 impl Engine {
@@ -182,20 +184,26 @@ impl Engine {
             election_tracker: ElectionTracker::default(),
             lost_entries: LostEntriesDetector::default(),
             deferral: Deferral::default(),
+            slow_votes: SlowVotes::new(config.election_tick),
         };
         engine.after_step();
         engine
     }
 
     /// Advances the election and heartbeat timers by one tick. The timers are paused while a snapshot is being
-    /// installed.
+    /// installed, and while an election waits for a slow disk.
     pub fn tick(&mut self) {
         self.ticks += 1;
-        if !self.is_installing_snapshot() {
+        if !self.is_installing_snapshot() && !self.is_waiting_for_slow_vote() {
             self.node.tick();
             self.deferral.on_tick(&self.node.raft);
             self.after_step();
         }
+    }
+
+    fn is_waiting_for_slow_vote(&self) -> bool {
+        self.slow_votes.is_flush_slow(self.ticks)
+            || (self.node.raft.state == StateRole::Candidate && self.slow_votes.expects_votes(self.ticks))
     }
 
     fn is_installing_snapshot(&self) -> bool {
@@ -230,6 +238,10 @@ impl Engine {
             let raft = &self.node.raft;
             validation::check(&message, raft, &self.options)?;
             if self.lost_entries.check(&message, raft, self.ticks)? && validation::is_expected(&message, raft) {
+                let is_grant = message.get_msg_type() == MessageType::MsgRequestVoteResponse && !message.reject;
+                if is_grant && message.term == raft.term {
+                    self.slow_votes.on_vote_granted(self.ticks);
+                }
                 if message.get_msg_type() == MessageType::MsgReadIndex {
                     self.expedite(message.from);
                 }
@@ -245,6 +257,8 @@ impl Engine {
     fn should_drop(&self, message: &eraftpb::Message) -> bool {
         match message.get_msg_type() {
             MessageType::MsgTimeoutNow | MessageType::MsgSnapshot => self.is_installing_snapshot(),
+            // The response would be sent together with the vote, and would depose the leader that the vote elects.
+            MessageType::MsgRequestPreVote => self.slow_votes.is_flush_slow(self.ticks),
             // If the disk is full, writes can stay unflushed for a long time while the leader keeps sending entries.
             // Dropping the entries bounds memory use.
             MessageType::MsgAppend if !message.entries.is_empty() => {
@@ -380,6 +394,7 @@ impl Engine {
         self.last_durable_write =
             if is_injected(Fault::WritesOutOfOrder) { self.last_issued_write } else { write.number };
         self.node.on_persist_ready(self.last_durable_write);
+        self.slow_votes.on_write_durable(self.last_durable_write, self.ticks);
         if let Some(snapshot) = &write.snapshot {
             self.node.advance_apply_to(index(snapshot.offset));
         }
@@ -450,6 +465,9 @@ impl Engine {
         if ![raft::INVALID_ID, self.options.id].contains(&raft.leader_id) {
             self.previous_leader = raft.leader_id;
         }
+        if raft.leader_id != raft::INVALID_ID {
+            self.slow_votes = SlowVotes::new(self.options.election_ticks);
+        }
         if self.timeout_chosen_for != (raft.term, raft.state) || self.election_timeout == 0 {
             self.role_since = self.ticks;
             self.timeout_chosen_for = (raft.term, raft.state);
@@ -496,6 +514,9 @@ impl Engine {
             self.node.advance_append_async(ready);
             if write.snapshot.is_some() {
                 self.last_snapshot_write = write.number;
+            }
+            if write.vote.is_some() {
+                self.slow_votes.on_vote_issued(write.number, self.ticks);
             }
             self.issue_write(write, &mut effects);
             self.apply(&committed);

@@ -58,6 +58,7 @@ mod elections;
 mod engine;
 pub mod fault_injection;
 mod message;
+mod slow_votes;
 mod store;
 mod types;
 mod validation;

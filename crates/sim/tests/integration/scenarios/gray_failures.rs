@@ -1,8 +1,8 @@
 //! Tests of nodes that keep running while their disk is stalled or slow, or while their network works in one direction.
 
-use chronik_env::sim_disk::DiskCall;
+use chronik_env::sim_disk::{CrashMode, DiskCall};
 use chronik_metadata::Image;
-use chronik_sim::cluster::name;
+use chronik_sim::cluster::{Cluster, name};
 use chronik_sim::script::Brokers;
 use chronik_sim::threads::on_threads;
 use tokio::time::{Duration, Instant, sleep};
@@ -128,6 +128,37 @@ fn saturated_controller_keeps_its_roles_until_its_disk_stalls() {
         until_fenced(&brokers, other, busy).await;
         assert!(started.elapsed() < FAILOVER_LIMIT, "{:?}", started.elapsed());
     });
+}
+
+#[test]
+fn controller_is_elected_if_flushing_a_vote_outlasts_the_election_timeout() {
+    // In the second case, the candidate's own disk does not reveal how long the voter needs.
+    for delays_ms in [[1_200, 1_200], [0, 1_200]] {
+        run_cluster(async move |brokers, nodes @ [controller, candidate, voter]| {
+            let mut client = create_replicated_topic(&brokers, &nodes).await;
+            for node in nodes {
+                until(&brokers, node, "all nodes are voters", |image| image.voters().count() == 3).await;
+            }
+            // The voter misses an entry, so only the candidate can win.
+            brokers.with_cluster(move |cluster| cluster.partition(&name(controller), &name(voter))).await;
+            client.alter_config("t", "retention.ms", "-1").await;
+            for (node, delay_ms) in [candidate, voter].into_iter().zip(delays_ms) {
+                delay_disk(&brokers, node, Duration::from_millis(delay_ms)).await;
+            }
+            brokers.with_cluster(move |cluster| cluster.crash(controller, CrashMode::KeepNone)).await;
+
+            let is_elected = move |cluster: &mut Cluster| {
+                cluster.controllers()().iter().map(|handle| handle.log().leader()).any(|leader| {
+                    leader.is_active_leader && leader.controller.is_some_and(|id| id == candidate as i32 + 1)
+                })
+            };
+            let started = Instant::now();
+            while !brokers.with_cluster(is_elected).await {
+                assert!(started.elapsed() < Duration::from_secs(40), "no controller with delays of {delays_ms:?} ms");
+                sleep(Duration::from_millis(100)).await;
+            }
+        });
+    }
 }
 
 /// The node keeps receiving Raft heartbeats, but they never tell it that it is fenced.
