@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use chronik_config::FlushMode;
+use chronik_env::fs::map_concurrently;
 use chronik_env::task::blocking;
 use chronik_metadata::controller::RECOVERY_EPOCH_BUMP;
 use chronik_metadata::request::RaiseLeaderEpochs;
@@ -28,8 +29,11 @@ use super::Partitions;
 use crate::error::StartError;
 use crate::log_dir::Stray;
 
-/// Number of recovery threads, the equivalent of Kafka's `num.recovery.threads.per.data.dir`.
-const RECOVERY_THREADS: usize = 2;
+/// The range of the number of recovery threads. They mostly wait for the disk, so it does not depend on the cores.
+const MIN_THREADS: u64 = 2;
+const MAX_THREADS: u64 = 16;
+/// The node's memory for each recovery thread, which holds a whole batch and the indexes of a log.
+const MEMORY_PER_THREAD_BYTES: u64 = 128 << 20;
 
 /// Backoff between attempts to bump leader epochs.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -69,13 +73,8 @@ pub(crate) async fn recover(
     let shared = partitions.clone();
     let swept = blocking(tasks, move || Recovery::sweep(shared, image)).await.ok_or_else(aborted)?;
     let recovery = Arc::new(swept.map_err(StartError::Recovery)?);
-    let workers = std::array::from_fn::<_, RECOVERY_THREADS, _>(|_| {
-        let recovery = recovery.clone();
-        blocking(tasks, move || recovery.work())
-    });
-    for worker in workers {
-        worker.await.ok_or_else(aborted)?;
-    }
+    let shared = recovery.clone();
+    blocking(tasks, move || shared.recover_all()).await.ok_or_else(aborted)?;
     let recovered = recovery.to_recover.len();
     // A log that cannot be recovered may have met a write error that the previous process never saw.
     if recovery.unrecovered.lock().is_empty() {
@@ -149,6 +148,18 @@ impl Recovery {
         }
         drop(opening);
         Ok(Recovery { partitions, image, to_recover, next: AtomicUsize::new(0), unrecovered: Mutex::new(unrecovered) })
+    }
+
+    /// Recovers the logs on several threads, and blocks the calling thread.
+    fn recover_all(&self) {
+        let dir = self.partitions.log_dir.data_dir();
+        let memory_bytes = self.partitions.settings.config().usable_memory_bytes.unwrap_or(u64::MAX);
+        // On a full disk, each thread would take its own step of the reserved space.
+        let max_threads = if dir.health().check_writable().is_ok() { MAX_THREADS } else { MIN_THREADS };
+        let threads = (memory_bytes / MEMORY_PER_THREAD_BYTES).clamp(MIN_THREADS, max_threads);
+        if !self.to_recover.is_empty() {
+            map_concurrently(&**dir.disk(), 0..threads, |_| self.work());
+        }
     }
 
     fn work(&self) {
