@@ -69,7 +69,7 @@ impl Bench {
             plan,
             brokers: args.shared.brokers.clone(),
             programs,
-            section: Section::Java,
+            section: Section::Clients,
             is_warming_up: false,
             sections: args.sections.clone(),
             filter: args.filter.clone(),

@@ -4,13 +4,22 @@
 
 use std::fs;
 use std::io::{self, BufRead, BufReader};
+use std::os::unix::fs::FileExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use crate::process::wait_until;
 
 /// The limits for reads, and separately for writes. They are the baseline of an AWS gp3 volume.
 const BYTES_PER_SECOND: u32 = 125_000_000;
 pub const OPERATIONS_PER_SECOND: u32 = 3_000;
+
+/// A disk is steady if no fsync has taken longer than `STALL` for this time.
+const STEADY_PERIOD: Duration = Duration::from_secs(5);
+const STALL: Duration = Duration::from_millis(100);
+const STEADY_TIMEOUT: Duration = Duration::from_secs(90);
 
 const SCRIPT: &str = include_str!("../probe/disk.sh");
 /// Cgroup v1 charges writeback to the root group, so the rule for the loop device and the broker are both put there.
@@ -70,6 +79,27 @@ impl Disk {
     /// Fails if a command fails.
     pub fn cut_power(&self) -> io::Result<()> {
         self.run(r#"xfs_io -x -c shutdown "$0" && umount "$0" && mount -t xfs "/dev/$1" "$0""#)
+    }
+
+    /// Waits until the disk is steady. A virtual machine can stall its disk for seconds while it returns a freed page
+    /// cache to its host.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be created.
+    pub fn wait_until_steady(&self) -> io::Result<()> {
+        let file = fs::File::create(self.mount_point.join("probe"))?;
+        let mut stalled_at = Instant::now();
+        let is_steady = || {
+            let started_at = Instant::now();
+            if file.write_all_at(&[0], 0).and_then(|()| file.sync_data()).is_err() || started_at.elapsed() > STALL {
+                stalled_at = Instant::now();
+            }
+            stalled_at.elapsed() >= STEADY_PERIOD
+        };
+        if !wait_until(STEADY_TIMEOUT, is_steady) {
+            eprintln!("bench: {} keeps stalling, which affects the next measurement", self.device);
+        }
+        Ok(())
     }
 
     fn create(dir: &Path, id: u8, size_bytes: u64, is_limited: bool) -> io::Result<Self> {

@@ -167,12 +167,7 @@ pub fn goals(section: Section) -> Vec<Goal> {
             let restart = |row: SustainedRow| Goal::new(&row.name(), FirstAck, Absolute, AtMost(10_000.0));
             SustainedRow::of(section).into_iter().map(restart).collect()
         }
-        Section::Java
-        | Section::Clients
-        | Section::Scale
-        | Section::Limits
-        | Section::Topics
-        | Section::OfferedLoad => Vec::new(),
+        Section::Clients | Section::Scale | Section::Limits | Section::Topics | Section::OfferedLoad => Vec::new(),
     }
 }
 

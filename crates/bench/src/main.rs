@@ -94,7 +94,7 @@ struct RunArgs {
     /// Comma-separated names of the benchmark sections to run.
     #[arg(long, value_delimiter = ',', default_values_t = Section::value_variants().to_vec(), value_enum)]
     sections: Vec<Section>,
-    /// In the sections java, clients, latency, slow-disk and scale, and in those with a sustained load, run only the
+    /// In the sections clients, latency, slow-disk and scale, and in those with a sustained load, run only the
     /// benchmarks whose names contain this text, such as "3 nodes". Repeat the option to require several texts.
     #[arg(long, value_name = "TEXT", conflicts_with = "out")]
     filter: Vec<String>,

@@ -35,15 +35,10 @@ pub struct ProducerRow {
 pub const LIBRDKAFKA: &str = "librdkafka";
 
 impl ProducerRow {
-    /// Returns the throughput benchmarks of `section`.
-    pub fn of(section: Section) -> Vec<Self> {
-        let clients: &[(&str, u32)] = match section {
-            Section::Java => &[("java", 1), ("java", 6), ("java", 100)],
-            Section::Clients => &[(LIBRDKAFKA, 6), ("franz-go", 6), ("kafkajs", 6)],
-            _ => &[],
-        };
-        let sizes = |&(client, partitions)| [100, 1024].map(|value_bytes| Self { client, value_bytes, partitions });
-        clients.iter().flat_map(sizes).collect()
+    /// Returns the benchmarks of the section `clients`.
+    pub fn all() -> impl Iterator<Item = Self> {
+        let sizes = |client| [100, 1024].map(|value_bytes| Self { client, value_bytes, partitions: 6 });
+        [LIBRDKAFKA, "franz-go", "kafkajs"].into_iter().flat_map(sizes)
     }
 
     pub fn name(self, nodes: u8) -> String {
@@ -133,7 +128,6 @@ impl SustainedRow {
     }
 }
 
-pub const AFTER_JAVA: Row = "each node after the load";
 pub const LATENCY: Row = "1,000 records/s";
 pub const SLOW_DISK: Row = "5 ms per sync";
 pub const WIDE_CONSUMER: Row = "10,000 partitions, 200 records/s";
@@ -274,7 +268,6 @@ pub const TRANSACTION_FAILOVER: Row = "kill -9 with 1,000 producers, until every
 /// A group of benchmarks that can be selected with `--sections`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Section {
-    Java,
     Clients,
     Latency,
     SlowDisk,
@@ -303,7 +296,6 @@ impl Section {
     /// Returns the base name of the file that stores the section's raw data.
     pub fn data_file(self) -> &'static str {
         match self {
-            Self::Java => "java",
             Self::Clients => "clients",
             Self::Latency => "latency",
             Self::SlowDisk => "slow-disk",

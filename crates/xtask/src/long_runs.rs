@@ -152,10 +152,8 @@ fn benchmark_clients(args: &[String]) -> Option<&'static [&'static str]> {
         None
     } else if has("first-record") {
         Some(&[])
-    } else if selects("clients") {
-        Some(&["java", "franz-go", "kafkajs"])
     } else {
-        selects("java").then_some(&["java"])
+        selects("clients").then_some(&["franz-go", "kafkajs"])
     }
 }
 

@@ -1,6 +1,6 @@
 //! Benchmarks producers with the default settings of their client libraries, on one node and on three.
 //!
-//! The sections `java`, `clients` and `latency` share their clusters, because Apache Kafka needs a long warm-up. The
+//! The sections `clients` and `latency` share their clusters, because Apache Kafka needs a long warm-up. The
 //! clusters of one size run at the same time and take turns.
 
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::bench::{Bench, MeasureError};
 use crate::cluster::Cluster;
-use crate::plan::{AFTER_JAVA, LATENCY, NODE_COUNTS, ProducerRow, Section, on_nodes};
+use crate::plan::{LATENCY, NODE_COUNTS, ProducerRow, Section, on_nodes};
 use crate::program::RunningProgram;
 use crate::results::{Metric, Samples};
 use crate::section::{latency, limits};
@@ -16,7 +16,7 @@ use crate::subject::Broker;
 use crate::topic::Topic;
 use crate::under_test::{delete_topics, wait_for_idle_machine};
 
-pub const SECTIONS: [Section; 3] = [Section::Java, Section::Clients, Section::Latency];
+pub const SECTIONS: [Section; 2] = [Section::Clients, Section::Latency];
 
 /// Maximum time for a producer to connect, or to finish a measurement.
 const PRODUCER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -49,25 +49,17 @@ pub fn run(bench: &mut Bench) {
             warm_up(bench, cluster, &cases, &mut producers);
         }
         bench.is_warming_up = false;
-        for section in cases.chunk_by(|left, right| left.section == right.section) {
-            run_section(bench, &mut clusters, section, &mut producers);
-        }
+        run_cases(bench, &mut clusters, &cases, &mut producers);
     }
 }
 
 fn selected_cases(bench: &Bench, nodes: u8) -> Vec<Case> {
     let mut cases = Vec::new();
-    for section in SECTIONS.into_iter().filter(|section| bench.is_selected(*section)) {
-        cases.extend(ProducerRow::of(section).iter().map(|row| Case {
-            section,
-            row: row.name(nodes),
-            producer: Some(*row),
-        }));
-        if section == Section::Latency {
-            cases.push(Case { section, row: on_nodes(nodes, LATENCY), producer: None });
-        }
+    for row in ProducerRow::all() {
+        cases.push(Case { section: Section::Clients, row: row.name(nodes), producer: Some(row) });
     }
-    cases.retain(|case| bench.matches_filter(&case.row));
+    cases.push(Case { section: Section::Latency, row: on_nodes(nodes, LATENCY), producer: None });
+    cases.retain(|case| bench.is_selected(case.section) && bench.matches_filter(&case.row));
     cases
 }
 
@@ -85,7 +77,7 @@ fn warm_up(bench: &mut Bench, cluster: &Cluster, cases: &[Case], producers: &mut
     }
 }
 
-fn run_section(bench: &mut Bench, clusters: &mut [Cluster], cases: &[Case], producers: &mut Producers) {
+fn run_cases(bench: &mut Bench, clusters: &mut [Cluster], cases: &[Case], producers: &mut Producers) {
     for case in cases {
         bench.section = case.section;
         let is_cold = case.producer.is_some_and(|row| !producers.0.contains_key(row.client));
@@ -101,13 +93,6 @@ fn run_section(bench: &mut Bench, clusters: &mut [Cluster], cases: &[Case], prod
             }
             measure(bench, cluster, case, producers);
         });
-    }
-    if bench.section == Section::Java {
-        for cluster in clusters {
-            let nodes = cluster.nodes().len() as u8;
-            let rss = cluster.target().rss_bytes() / f64::from(nodes) / 1e6;
-            bench.record(&on_nodes(nodes, AFTER_JAVA), cluster.broker(), Ok(vec![(Metric::Rss, rss)]));
-        }
     }
 }
 

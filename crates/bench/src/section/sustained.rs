@@ -70,6 +70,7 @@ fn run_row(bench: &Bench, program: &ClientProgram, broker: Broker, row: Sustaine
     topic.write(topic.partitions.clone(), ONE_RECORD)?;
     let task = row.task.map(|task| prepare_task(bench, program, &cluster, &disks, task)).transpose()?;
     let producers = warm_up(bench, program, &cluster, &topic.name, row)?;
+    disks[0].wait_until_steady()?;
 
     let (samples, acked) = if row.loses_power {
         measure_restart(bench, &mut cluster, &disks[0], &mut topic, producers)?
@@ -167,6 +168,7 @@ fn measure(
         (Metric::BrokerCpuPerGb, cpu_s / (bytes / 1e9)),
         (Metric::WriteAmplification, (after.bytes - before.bytes) / nodes / bytes),
         (Metric::DeviceWrites, (after.operations - before.operations) / nodes / seconds),
+        (Metric::Rss, target.rss_bytes() / nodes / 1e6),
     ];
     if let Some((task, metric)) = task {
         samples.push((metric, task.wait_for("finished", PHASE_TIMEOUT)?.0.number("rate")?));
@@ -187,6 +189,7 @@ fn measure_restart(
     let (produced, _) = producers.wait_for("produced", PHASE_TIMEOUT)?;
     cluster.kill(0);
     disk.cut_power()?;
+    disk.wait_until_steady()?;
 
     let launched_at = Instant::now();
     cluster.restart(bench, 0)?;

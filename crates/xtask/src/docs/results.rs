@@ -80,10 +80,20 @@ impl Run {
             .median
     }
 
+    fn total(&self, metric: &str, subject: &str) -> Option<f64> {
+        let matching = self.measurements.iter().filter(|found| found.metric == metric && found.subject == subject);
+        matching.filter_map(|found| found.median).reduce(|sum, median| sum + median)
+    }
+
     /// Returns the subjects that have a result in any of `lines`, and one group of their results for each line.
     fn groups(&self, lines: &Lines) -> (Vec<Series>, Vec<Group>) {
+        let result = |row: &str, metric: &str, subject: &str| match lines {
+            Lines::Totals(_) => self.total(metric, subject).map(|total| (total, total.to_string())),
+            _ => self.median(row, metric, subject).map(|median| (median, three_significant_digits(median))),
+        };
         let lines: Vec<(&str, &str, &str)> = match *lines {
             Lines::Named(lines) => lines.to_vec(),
+            Lines::Totals(lines) => lines.iter().map(|&(label, metric)| (label, "", metric)).collect(),
             Lines::Matching(prefix, metric) => {
                 let mut lines = Vec::new();
                 for found in self.measurements.iter().filter(|found| found.metric == metric) {
@@ -95,13 +105,10 @@ impl Run {
                 lines
             }
         };
-        let has_result = |subject| lines.iter().any(|(_, row, metric)| self.median(row, metric, subject).is_some());
+        let has_result = |subject| lines.iter().any(|(_, row, metric)| result(row, metric, subject).is_some());
         let (subjects, series): (Vec<_>, Vec<_>) = SUBJECTS.into_iter().filter(|(name, _)| has_result(*name)).unzip();
         let group = |(label, row, metric): &(&str, &str, &str)| {
-            let bar = |subject: &&str| match self.median(row, metric, subject) {
-                Some(median) => (median, three_significant_digits(median)),
-                None => (0.0, NOT_MEASURED.to_owned()),
-            };
+            let bar = |subject: &&str| result(row, metric, subject).unwrap_or_else(|| (0.0, NOT_MEASURED.to_owned()));
             Group { label: (*label).to_owned(), bars: subjects.iter().map(bar).collect() }
         };
         (series, lines.iter().map(group).collect())
@@ -209,6 +216,7 @@ mod tests {
             View::Chart("shown", "Shown", Lines::Matching("a", "m")),
             View::Chart("empty", "Empty", Lines::Matching("c", "m")),
             View::Table(Lines::Matching("", "m")),
+            View::Table(Lines::Totals(&[("sum", "m"), ("absent", "n")])),
         ];
         let mut pages = Vec::new();
         let text = Run::parse(text).expect("valid").markdown(&Section { name: "run", views: VIEWS }, &mut pages);
@@ -217,6 +225,7 @@ mod tests {
         for expected in [
             "![Shown](charts/shown.svg)\n\n| | Chronik (fsync) | Apache Kafka (no fsync) |\n",
             "| b | 1.00 | not measured |\n| a | 2.00 | 3.00 |\n",
+            "| sum | 3 | 3 |\n| absent | not measured | not measured |\n",
             "- Missed goals: 2 of 3\n- Failed measurements: 1\n",
         ] {
             assert!(text.contains(expected), "{text}");

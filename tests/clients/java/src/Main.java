@@ -40,10 +40,6 @@ public final class Main {
             Secured.runCommands(options.get("--secured"));
             return;
         }
-        if (options.containsKey("--load")) {
-            Load.runCommands(Long.parseLong(options.get("--load")));
-            return;
-        }
         String bootstrap = options.get("--bootstrap");
         if (bootstrap == null) {
             System.err.println("missing required option --bootstrap HOST:PORT");

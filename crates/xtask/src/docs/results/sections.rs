@@ -1,6 +1,6 @@
 //! Defines the charts and tables of the results page.
 
-use Lines::{Matching, Named};
+use Lines::{Matching, Named, Totals};
 use View::{Chart, Table};
 
 /// The part of the results page that presents one data file.
@@ -23,6 +23,8 @@ pub enum Lines {
     Named(&'static [(&'static str, &'static str, &'static str)]),
     /// All benchmarks whose names start with the prefix, in one metric. They are labeled with their names.
     Matching(&'static str, &'static str),
+    /// For each line, its label and a metric that counts events. The line shows the sum over all benchmarks.
+    Totals(&'static [(&'static str, &'static str)]),
 }
 
 const FULL_SPEED: &str = "1 node, limited disk, 6 partitions, full speed";
@@ -30,6 +32,11 @@ const PACED: &str = "1 node, limited disk, 6 partitions, 82 MB/s";
 const KEYED: &str = "1 node, limited disk, 1,000 keyed partitions, full speed";
 const KEYED_PACED: &str = "1 node, limited disk, 1,000 keyed partitions, 20 MB/s";
 const UNLIMITED: &str = "1 node, unlimited disk, 6 partitions, full speed";
+const CLUSTER_FULL_SPEED: &str = "3 nodes, limited disk, 6 partitions, full speed";
+const CLUSTER_PACED: &str = "3 nodes, limited disk, 6 partitions, 82 MB/s";
+const CLUSTER_KEYED: &str = "3 nodes, limited disk, 1,000 keyed partitions, full speed";
+const CLUSTER_KEYED_PACED: &str = "3 nodes, limited disk, 1,000 keyed partitions, 20 MB/s";
+const CLUSTER_UNLIMITED: &str = "3 nodes, unlimited disk, 6 partitions, full speed";
 const BACKLOG: &str = "1 node, backlog, limited disk, 6 partitions, 20 MB/s";
 const CLEANUP: &str = "1 node, cleanup, limited disk, 6 partitions, 20 MB/s";
 const REPLICA: &str = "3 nodes, replica, limited disk, 6 partitions, 20 MB/s";
@@ -41,6 +48,7 @@ pub const SECTIONS: [Section; 14] = [
         Table(Named(&[
             ("6 partitions, full speed (MB/s)", FULL_SPEED, "MB/s"),
             ("The same: bytes written for each byte of records", FULL_SPEED, "device bytes/record byte"),
+            ("The same: resident memory per node afterward (MB)", FULL_SPEED, "RSS MB"),
             ("6 partitions, 82 MB/s: p50 (ms)", PACED, "p50 ms"),
             ("The same: p99 (ms)", PACED, "p99 ms"),
             ("1,000 partitions with keys, 20 MB/s: p50 (ms)", KEYED_PACED, "p50 ms"),
@@ -49,6 +57,26 @@ pub const SECTIONS: [Section; 14] = [
             ("1,000 partitions with keys, full speed (MB/s)", KEYED, "MB/s"),
             ("Unlimited disk, 6 partitions, full speed (MB/s)", UNLIMITED, "MB/s"),
             ("The same: broker CPU time (s/GB)", UNLIMITED, "broker CPU s/GB"),
+        ])),
+    ] },
+    Section { name: "sustained-cluster", views: &[
+        Table(Named(&[
+            ("6 partitions, full speed (MB/s)", CLUSTER_FULL_SPEED, "MB/s"),
+            ("The same: bytes written for each byte of records", CLUSTER_FULL_SPEED, "device bytes/record byte"),
+            ("The same: resident memory per node afterward (MB)", CLUSTER_FULL_SPEED, "RSS MB"),
+            ("6 partitions, 82 MB/s: p50 (ms)", CLUSTER_PACED, "p50 ms"),
+            ("The same: p99 (ms)", CLUSTER_PACED, "p99 ms"),
+            ("1,000 partitions with keys, 20 MB/s: p50 (ms)", CLUSTER_KEYED_PACED, "p50 ms"),
+            ("The same: p99 (ms)", CLUSTER_KEYED_PACED, "p99 ms"),
+            ("The same: device writes per second", CLUSTER_KEYED_PACED, "device writes/s"),
+            ("1,000 partitions with keys, full speed (MB/s)", CLUSTER_KEYED, "MB/s"),
+            ("Unlimited disk, 6 partitions, full speed (MB/s)", CLUSTER_UNLIMITED, "MB/s"),
+            ("The same: broker CPU time (s/GB)", CLUSTER_UNLIMITED, "broker CPU s/GB"),
+        ])),
+        Table(Totals(&[
+            ("ISR changes", "ISR changes"),
+            ("Leader changes", "leader changes"),
+            ("Controller elections", "controller elections"),
         ])),
     ] },
     Section { name: "offered-load", views: &[
@@ -73,20 +101,6 @@ pub const SECTIONS: [Section; 14] = [
         ])),
     ] },
     Section { name: "power-loss", views: &[Table(Matching("", "first ack ms"))] },
-    Section { name: "java", views: &[
-        Chart("java-1-node", "Java producer, one node: records per second (higher is better)",
-            Matching("1 node", "per s")),
-        Chart("java-1-node-cpu", "Java producer, one node: broker CPU time per record, in µs (lower is better)",
-            Matching("1 node", "broker CPU us/msg")),
-        Chart("java-3-nodes", "Java producer, three nodes: records per second (higher is better)",
-            Matching("3 nodes", "per s")),
-        Chart("java-3-nodes-cpu", "Java producer, three nodes: broker CPU time per record, in µs (lower is better)",
-            Matching("3 nodes", "broker CPU us/msg")),
-        Table(Named(&[
-            ("Resident memory after the load, one node (MB)", "1 node, each node after the load", "RSS MB"),
-            ("The same for each of three nodes (MB)", "3 nodes, each node after the load", "RSS MB"),
-        ])),
-    ] },
     Section { name: "clients", views: &[
         Chart("clients-1-node", "Other producers, one node: records per second (higher is better)",
             Matching("1 node", "per s")),
