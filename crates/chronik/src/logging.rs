@@ -85,6 +85,7 @@ const LOGGERS: &[&str] = &[
     "chronik_broker.partitions.partition.repair",
     "chronik_broker.partitions.partition.replication",
     "chronik_broker.partitions.partition.retention",
+    "chronik_broker.partitions.partition.sync",
     "chronik_broker.partitions.read.records",
     "chronik_broker.partitions.recovery",
     "chronik_broker.partitions.retention",
@@ -104,10 +105,13 @@ const LOGGERS: &[&str] = &[
     "chronik_metadata_log.log.raft.elections",
     "chronik_storage",
     "chronik_storage.epoch_repair",
+    "chronik_storage.journal.log",
     "chronik_storage.journal.replay",
     "chronik_storage.recovery",
+    "chronik_storage.recovery_flush",
     "chronik_storage.shared",
     "chronik_storage.transaction_log",
+    "chronik_storage.walk",
 ];
 
 /// The length in bytes at which a log event is truncated.

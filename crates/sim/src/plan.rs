@@ -251,6 +251,8 @@ pub struct Plan {
     pub leaving_node: Option<usize>,
     /// Whether records are acknowledged before they are flushed (`flush.mode=async`).
     pub is_async: bool,
+    /// Whether the test topic and the topic of the transactions have segments so small that they get resume points.
+    pub has_tiny_segments: bool,
     /// Whether a transaction's coordinator is sometimes paused right before it receives an EndTxn.
     pub pauses_coordinators: bool,
     /// The enabled fault kinds.
@@ -404,6 +406,7 @@ impl Plan {
             old_nodes,
             leaving_node,
             is_async,
+            has_tiny_segments: seed % 8 < 2 && !workloads.contains(&Workload::LargeBatches),
             pauses_coordinators,
             kinds,
             drill,

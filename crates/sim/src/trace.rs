@@ -9,7 +9,7 @@ use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::{DefaultGuard, Interest};
-use tracing::{Event, Metadata, Subscriber};
+use tracing::{Event, Level, Metadata, Subscriber};
 
 use crate::executor::elapsed_ms;
 use crate::machine::Machine;
@@ -17,6 +17,8 @@ use crate::machine::Machine;
 /// A part of the controller's log message about a request that the feature level does not allow. An earlier version
 /// could not decode that request.
 const TOO_EARLY: &str = "rejected a request that was sent too early";
+/// The prefixes of the targets whose debug events count in [`LogSites`]. Those events get no line in the trace.
+const DEBUG_TARGETS: [&str; 2] = ["chronik_storage", "chronik_broker::partitions"];
 
 /// For the source file and line of each log statement, the number of times that it was reached.
 pub type LogSites = BTreeMap<(&'static str, u32), u64>;
@@ -81,7 +83,9 @@ struct TraceSubscriber(Trace);
 /// Returns whether an event belongs in the trace. The result must depend only on `metadata`, because `tracing` caches
 /// it per call site across subscribers.
 fn is_captured(metadata: &Metadata<'_>) -> bool {
-    metadata.is_event() && *metadata.level() <= tracing::Level::INFO && metadata.target().starts_with("chronik")
+    let has_debug = DEBUG_TARGETS.iter().any(|prefix| metadata.target().starts_with(prefix));
+    let max_level = if has_debug { Level::DEBUG } else { Level::INFO };
+    metadata.is_event() && *metadata.level() <= max_level && metadata.target().starts_with("chronik")
 }
 
 impl Subscriber for TraceSubscriber {
@@ -94,7 +98,7 @@ impl Subscriber for TraceSubscriber {
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(LevelFilter::INFO)
+        Some(LevelFilter::DEBUG)
     }
 
     /// Records an event only if a machine's task is being polled. Events logged while a crashed machine's tasks are
@@ -103,7 +107,9 @@ impl Subscriber for TraceSubscriber {
         if let Some(machine) = Machine::running() {
             let mut text = EventText(String::new());
             event.record(&mut text);
-            self.0.note(format_args!("{} {}{}", machine.name(), event.metadata().level(), text.0));
+            if *event.metadata().level() <= Level::INFO {
+                self.0.note(format_args!("{} {}{}", machine.name(), event.metadata().level(), text.0));
+            }
             if text.0.contains(TOO_EARLY) {
                 self.0.report_violation(format!("M14:{}", text.0));
             }

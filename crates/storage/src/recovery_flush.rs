@@ -2,6 +2,7 @@
 //! checkpoint to match them.
 
 use chronik_env::fs::replace_file;
+use tracing::debug;
 
 use crate::epochs::{self, EpochCache};
 use crate::error::OpenError;
@@ -50,6 +51,9 @@ fn sync_segments(recoverer: &Recoverer<'_>, walk: &Walk) -> Result<(), OpenError
     }
     let first_dirty = recoverer.listing.floor(recoverer.checkpointed.recovery_point);
     let flushed = recoverer.flushed_offset().max(recoverer.listing.replayed_offset());
+    if flushed > recoverer.flushed_offset() {
+        debug!(dir = %dir.display(), offset = %flushed, "not rewriting the batches that the replay has flushed");
+    }
     for (at, segment_file) in recoverer.listing.segments.iter().enumerate().skip(first_dirty) {
         let (file, path) = recoverer.open(*segment_file)?;
         let indexes = at.checked_sub(walk.first).and_then(|walked| walk.indexes.get(walked));

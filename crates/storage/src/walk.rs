@@ -10,6 +10,7 @@ use chronik_env::fs::{OpenMode, read_exact_at};
 use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::marker::Marker;
 use chronik_protocol::types::{LeaderEpoch, Offset};
+use tracing::debug;
 
 use crate::aborted::AbortedTransaction;
 use crate::corruption::CorruptRange;
@@ -75,8 +76,12 @@ impl Recoverer<'_> {
         }
         if let (Some(point), Some(epochs), true) = (self.resume_point.take(), epochs, ranges_known) {
             let first = self.listing.floor(point.offset);
+            let position = point.position;
             let walk = self.walk(first, Some(point), Offset(0), snapshot, epochs.clone())?;
             if walk.corrupt_ranges.is_empty() && walk.trimmed.is_empty() && !walk.epoch_conflict {
+                if position > 0 {
+                    debug!(dir = %self.shared.dir.display(), position, "resumed recovery inside a segment");
+                }
                 return Ok((walk, true));
             }
         }

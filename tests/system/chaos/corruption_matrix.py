@@ -9,22 +9,25 @@ import shutil
 import threading
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 from kafka.protocol.consumer import OffsetCommitRequest
 
-from system.chaos.files import UNJOURNALED_BYTES, Corruption, SavedDirectory, corruptions
+from system.chaos.files import HEADER_BYTES, UNJOURNALED_BYTES, Corruption, SavedDirectory, corruptions
 from system.chaos.history import COMPACTED, TopicHistory
 from system.chaos.outages import SETTINGS, lose_power, power_loss_disk, start_node_1_first, stop_cleanly
-from system.harness import wire
+from system.harness import wire, write_paths
 from system.harness.cluster import Cluster
 from system.harness.process import TIMEOUT_S
 from system.harness.raw_client import RawClient
 
-STOPS = {"clean stop": stop_cleanly, "power loss": lose_power}
+BUSY_STOP = "busy log"
+"""A power loss after `fill_busy`. Its cases corrupt only that log and the journal."""
+STOPS = {"clean stop": stop_cleanly, "power loss": lose_power, BUSY_STOP: lose_power}
+CONCURRENT_STOPS = 2
 NO_CORRUPTION = "no corruption"
 """The name of a case that checks the test itself."""
 BATCHES_PER_SEGMENT, RECORDS_PER_BATCH, VALUE_BYTES = 4, 5, 2000
@@ -46,13 +49,13 @@ class Matrix:
         self.failures: list[tuple[str, str, str]] = []
         """The name, the error and the log directory of each case that has failed."""
 
-    def run(self, clusters_per_stop: int) -> None:
-        """Runs all cases, and then fails with a table of those that failed."""
+    def run(self, stops: Sequence[str], clusters_per_stop: int) -> None:
+        """Runs the cases of `stops`, and then fails with a table of those that failed."""
         started = time.monotonic()
-        with ThreadPoolExecutor(clusters_per_stop * len(STOPS)) as threads:
+        with ThreadPoolExecutor(clusters_per_stop * CONCURRENT_STOPS) as threads:
             try:
                 workers = [
-                    threads.submit(self.run_cluster, stop, n) for stop in STOPS for n in range(clusters_per_stop)
+                    threads.submit(self.run_cluster, stop, n) for stop in stops for n in range(clusters_per_stop)
                 ]
                 for worker in workers:
                     worker.result()
@@ -69,11 +72,13 @@ class Matrix:
     def run_cluster(self, stop: str, number: int) -> None:
         work, disk = self.work / slug(f"{stop} {number}"), self.disk if STOPS[stop] is lose_power else None
         with Cluster(self.binary, work, 3, MATRIX_SETTINGS, disk=disk) as cluster:
-            topics = fill(cluster)
+            topics = fill_busy(cluster) if stop == BUSY_STOP else fill(cluster)
             STOPS[stop](cluster)
             cluster.assert_no_panics()
             saved = [SavedDirectory(node.data) for node in cluster]
             for name, corruption in {NO_CORRUPTION: None, **corruptions(cluster[1].data, self.seed)}.items():
+                if stop == BUSY_STOP and corruption and not re.search("^busy-0/|journal", name):
+                    continue
                 if self.claim(case := f"{stop}, {name}"):
                     for directory in saved:
                         directory.restore()
@@ -97,6 +102,8 @@ class Matrix:
             if corruption:
                 corruption.apply()
             check_recovery(cluster, topics, self.within_s)
+            if case == f"{BUSY_STOP}, {NO_CORRUPTION}":
+                write_paths.assert_reached(cluster[1], write_paths.RESUMED, write_paths.REPLAYED)
         except Exception as error:  # One case must not end the others.
             (logs / "failure.txt").write_text(f"{case}\n{corruption}\n{traceback.format_exc()}")
             self.failures.append((case, re.split(r"\n|; /", f"{error}" or repr(error))[0], f"{logs}"))
@@ -164,6 +171,35 @@ def fill(cluster: Cluster) -> list[TopicHistory]:
     table.commit(client, node.coordinated_group())
     client.wait_for_voters()
     return topics
+
+
+def fill_busy(cluster: Cluster) -> list[TopicHistory]:
+    """Writes a log whose last segment has batches that bypassed the journal, a resume point, and journaled batches."""
+    client, node = RawClient(cluster), cluster[1]
+    client.wait_for_voters()
+    # A flush writes a resume point after a quarter of a segment.
+    busy = TopicHistory(client, "busy", cluster.nodes, {"segment.bytes": f"{1 << 20}"})
+    busy.write_unique(client, RECORDS_PER_BATCH)
+    node.stop()
+    node.environment |= write_paths.ENVIRONMENT
+    node.start()
+    client.elect_preferred(busy.name, cluster.nodes)
+    client.wait_for_voters()
+    busy.write_unique(client, RECORDS_PER_BATCH)
+
+    def write_burst() -> bool:
+        earlier = node.log_lines(write_paths.BUSY)
+        busy.roll(client)
+        busy.write_pipelined(node, 12, 40_000)
+        return node.log_lines(write_paths.BUSY) != earlier
+
+    def write_small_batch() -> bool:
+        busy.write_unique(client, 1)
+        return any(busy.batches[-1].data[HEADER_BYTES:] in file.read_bytes() for file in node.data.glob("*.journal"))
+
+    cluster.wait_until("the log bypasses the journal", write_burst)
+    cluster.wait_until("the log uses the journal again", write_small_batch)
+    return [busy]
 
 
 def force_metadata_snapshot(cluster: Cluster, topic: str) -> None:

@@ -10,8 +10,10 @@ from kafka.record import MemoryRecordsBuilder
 from kafka.record.default_records import DefaultRecordBatch
 
 from system.chaos.files import batch_ranges
+from system.harness import wire
 from system.harness.cluster import Node
-from system.harness.raw_client import EARLIEST, LATEST, RawClient, Retry
+from system.harness.process import TIMEOUT_S
+from system.harness.raw_client import EARLIEST, LATEST, RawClient, Retry, produce_request
 
 Record = tuple[bytes, bytes | None]
 """A key and a value."""
@@ -50,6 +52,25 @@ class TopicHistory:
 
     def write(self, client: RawClient, records: Sequence[Record]) -> None:
         """Writes one batch with `acks=all`."""
+        batch = self.next_batch(records)
+        offset = client.produce(self.name, batch.data)
+        assert offset == batch.offset, f"{self.name} stored a new batch at offset {offset} instead of {batch.offset}"
+        self.add(batch, records)
+
+    def write_pipelined(self, leader: Node, count: int, value_bytes: int) -> None:
+        """Sends `count` batches of one record each before it reads the first response."""
+        requests = {}
+        for offset in range(len(self.records), len(self.records) + count):
+            records = [(b"%d" % offset, b"%0*d" % (value_bytes, offset))]
+            self.add(self.next_batch(records), records)
+            requests[offset] = produce_request(self.name, self.batches[-1].data)
+        with leader.connect(TIMEOUT_S) as connection:
+            connection.send(b"".join(map(wire.encode, requests.values())))
+            for offset, request in requests.items():
+                result = wire.decode(request, connection.receive()).responses[0].partition_responses[0]
+                assert (result.error_code, result.base_offset) == (0, offset)
+
+    def next_batch(self, records: Sequence[Record]) -> Batch:
         self.timestamp += 1
         builder = MemoryRecordsBuilder(
             2, 0, 1 << 20, producer_id=self.producer_id, producer_epoch=0, base_sequence=self.sequence
@@ -57,9 +78,9 @@ class TopicHistory:
         for key, value in records:
             builder.append(self.timestamp, key, value)
         builder.close()
-        batch = Batch(self.producer_id, len(self.records), self.timestamp, bytes(builder.buffer()))
-        offset = client.produce(self.name, batch.data)
-        assert offset == batch.offset, f"{self.name} stored a new batch at offset {offset} instead of {batch.offset}"
+        return Batch(self.producer_id, len(self.records), self.timestamp, bytes(builder.buffer()))
+
+    def add(self, batch: Batch, records: Sequence[Record]) -> None:
         self.batches.append(batch)
         self.records += records
         self.sequence += len(records)

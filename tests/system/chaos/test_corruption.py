@@ -21,5 +21,5 @@ SAMPLE = {
 
 def test_node_with_a_corrupt_file_recovers(binary, work, option):
     matrix = Matrix(binary, work, option("seed"), SAMPLE.__contains__, option("within", 30))
-    matrix.run(clusters_per_stop=2)
+    matrix.run(["clean stop", "power loss"], clusters_per_stop=2)
     assert matrix.started == SAMPLE, "the sample names files that the data directory does not contain"

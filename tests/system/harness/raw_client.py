@@ -159,8 +159,7 @@ class RawClient:
 
     def produce(self, topic: str, batch: bytes) -> int:
         """Sends a batch with `acks=all` and returns its base offset. Only an idempotent batch is safe to retry."""
-        data = [(topic, [(0, batch)])]
-        request = ProduceRequest[9](transactional_id=None, acks=-1, timeout_ms=WRITE_TIMEOUT_MS, topic_data=data)
+        request = produce_request(topic, batch)
         what = f"a write to {topic}"
         return self.call(what, request, lambda r: r.responses[0].partition_responses[0], is_write=True).base_offset
 
@@ -193,6 +192,11 @@ class RawClient:
     def committed(self, group: str, topic: str) -> int:
         request = OffsetFetchRequest[7](group_id=group, topics=[(topic, [0])])
         return self.call(f"OffsetFetch for {group}", request, first_partition, is_write=False).committed_offset
+
+
+def produce_request(topic: str, batch: bytes) -> Any:
+    data = [(topic, [(0, batch)])]
+    return ProduceRequest[9](transactional_id=None, acks=-1, timeout_ms=WRITE_TIMEOUT_MS, topic_data=data)
 
 
 def first_partition(response: Any) -> Any:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from system.chaos.corruption_matrix import Matrix
+from system.chaos.corruption_matrix import STOPS, Matrix
 
 pytestmark = pytest.mark.long
 
@@ -11,4 +11,5 @@ pytestmark = pytest.mark.long
 @pytest.mark.timeout(3600)
 def test_node_recovers_from_every_corrupt_file(binary, work, option):
     matrix = Matrix(binary, work, option("seed"), lambda case: option("fault", "") in case, option("within", 30))
-    matrix.run(option("clusters", 5))
+    named_stops = [stop for stop in STOPS if option("fault", "").startswith(stop)]
+    matrix.run(named_stops or list(STOPS), option("clusters", 5))

@@ -8,7 +8,7 @@ use std::time::Duration;
 use chronik_env::fs::map_concurrently;
 use chronik_protocol::types::PartitionKey;
 use chronik_replication::{Condition, Consequence};
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::{ListedOffsets, Partition, Partitions};
 
@@ -66,6 +66,7 @@ impl Partitions {
         for (started, key) in keys.iter().enumerate() {
             // The checkpoint must end before the journal's other file is full.
             if started as f64 / keys.len() as f64 > self.log_dir.data_dir().journal().fill_ratio() {
+                debug!(started, logs = keys.len(), "pausing the checkpoint of the journal");
                 self.env.tasks.pause_thread(pause);
             }
             // A log that is not open was flushed when it was closed. The lock waits for a close that is in progress.

@@ -17,7 +17,14 @@ pub(super) const RETENTION_MS: i64 = 3 * 3_600_000;
 /// Creates the test topic, whose records the simulation verifies.
 pub async fn create_test_topic(run: RunContext) {
     let configs = [("retention.ms", &*RETENTION_MS.to_string())];
-    create(&mut Client::new(&run), run.topic, PARTITIONS, run.plan.replication_factor, &configs).await;
+    create_as_planned(&run, run.topic, PARTITIONS, &configs).await;
+}
+
+/// Creates a topic with the replication factor and the segment size of the plan.
+pub(super) async fn create_as_planned(run: &RunContext, name: &str, partitions: i32, configs: Configs<'_>) {
+    let mut configs = configs.to_vec();
+    configs.extend(run.plan.has_tiny_segments.then_some(("internal.segment.bytes", "8192")));
+    create(&mut Client::new(run), name, partitions, run.plan.replication_factor, &configs).await;
 }
 
 /// Creates topics until the run ends, and checks that the same broker immediately returns each one in a Metadata

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::types::{Offset, PartitionKey};
+use tracing::debug;
 
 use super::backlog::Backlog;
 use super::format::{Location, header_crc};
@@ -124,8 +125,12 @@ impl Log {
         let location = journaled.next_location.take();
         let end = u32::try_from(position + (HEADER_LEN + body.len()) as u64);
         let Some(end) = end.ok().filter(|_| self.options.uses_journal) else { return };
+        let was_busy = journaled.backlog.is_busy();
         let admit = || journaled.journal.busy_logs.admit(&journaled.name, now_ms);
         journaled.backlog.add(header.next_offset(), HEADER_LEN + body.len(), durable_offset, now_ms, admit);
+        if journaled.backlog.is_busy() && !was_busy {
+            debug!(log = %journaled.name, "the log is busy and bypasses the journal");
+        }
         let position = position as u32;
         let previous_crc = header_crc(&header.to_bytes());
         journaled.next_location = Some(Location { segment, position: end, previous_position: position, previous_crc });

@@ -11,6 +11,7 @@ use chronik_replication::ReplicaHealth;
 use chronik_storage::Log;
 use parking_lot::MutexGuard;
 use tokio::time::{Instant, sleep};
+use tracing::debug;
 
 use super::{Partition, State};
 use crate::log_dir::CommitListener;
@@ -206,6 +207,7 @@ impl Partition {
         if delay.is_zero() {
             self.schedule_sync(state);
         } else if !state.log.set_sync_timer(true) {
+            debug!(key = ?self.key, ?delay, "delaying the fsync of a busy log");
             let partition = self.clone();
             let timer = async move {
                 sleep(delay).await;

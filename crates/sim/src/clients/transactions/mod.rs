@@ -10,7 +10,7 @@ use std::sync::Arc;
 use chronik_metadata::Image;
 
 use self::producer::TransferProducer;
-use super::{Client, RunContext, topics};
+use super::{RunContext, topics};
 use crate::plan::Workload;
 
 pub(crate) const TOPIC: &str = "transfers";
@@ -31,7 +31,7 @@ pub async fn run_clients(run: RunContext) {
     let run = RunContext { topic: TOPIC, ..run.clone() };
     run.history.lock().transactions.is_compacted = is_compacted;
     let configs: &[_] = if is_compacted { &COMPACTION } else { &[] };
-    topics::create(&mut Client::new(&run), TOPIC, PARTITIONS, run.plan.replication_factor, configs).await;
+    topics::create_as_planned(&run, TOPIC, PARTITIONS, configs).await;
     let produce = |id, is_v2| Box::pin(TransferProducer::new(&run, id, is_v2).run_until_over());
     tokio::join!(
         biased;

@@ -18,6 +18,25 @@ const DIRECTORIES: [&str; 7] = [
 ];
 /// The number of seeds below which a branch is listed as rarely reached.
 const RARE_SEEDS: u64 = 10;
+/// The file and the message of each log statement that the default seeds must reach.
+const REQUIRED: [(&str, &str); 4] = [
+    ("crates/storage/src/walk.rs", "resumed recovery inside a segment"),
+    ("crates/storage/src/recovery_flush.rs", "not rewriting the batches that the replay has flushed"),
+    ("crates/storage/src/journal/log.rs", "the log is busy and bypasses the journal"),
+    ("crates/broker/src/partitions/partition/sync.rs", "delaying the fsync of a busy log"),
+];
+
+/// Asserts that the seeds reached the write and recovery paths that depend on the load.
+pub fn assert_required(reached: &LogSites) {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    for (file, message) in REQUIRED {
+        let source = fs::read_to_string(root.join(file)).expect("the source file should exist");
+        let index = source.lines().position(|line| line.contains(message)).expect("the statement should exist");
+        let seeds = reached.get(&(file, index as u32 + 1)).copied().unwrap_or(0);
+        println!("{seeds} seeds reached {file}: {message}");
+        assert!(seeds > 0, "no seed reached {file}: {message}");
+    }
+}
 
 /// Prints the log statements that few or no seeds reached. `reached` has the number of seeds for each statement.
 pub fn print(reached: &LogSites) {

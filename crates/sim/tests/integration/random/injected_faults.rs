@@ -84,7 +84,9 @@ fn each_injected_fault_is_detected() {
     let requested = env_number("CHRONIK_INJECTED_FAULT_SEEDS").map(|runs| (runs / 10).max(1));
     let search = move |fault| {
         inject(Some(fault));
-        let plans = (0..).map(Plan::new).filter(|plan| requirements(fault, plan).0);
+        // No fault needs tiny segments, whose frequent flushes can hide a missing one.
+        let plans = (0..).map(|seed| Plan { has_tiny_segments: false, ..Plan::new(seed) });
+        let plans = plans.filter(|plan| requirements(fault, plan).0);
         let (mut tried, mut detections) = (0, Vec::new());
         for plan in plans.take(requested.unwrap_or(MAX_SEEDS) as usize) {
             tried += 1;

@@ -95,6 +95,7 @@ fn invariants_hold_for_all_seeds() {
     // The simulations are meaningful only if records were acknowledged and the faults caused failed requests and
     // restarts.
     assert!(totals.acked_batches > 50 * count && totals.failed_calls > 10 * count && totals.starts > 4 * count);
+    coverage::assert_required(&totals.log_sites);
 }
 
 /// Simulates `CHRONIK_SIM_SEEDS` seeds, or seeds without end, starting at `CHRONIK_SIM_FIRST`.

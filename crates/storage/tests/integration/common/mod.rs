@@ -191,6 +191,13 @@ pub fn written_bytes(disk: &SimDisk) -> u64 {
     disk.history().ops().iter().map(|op| if let Op::Write { data, .. } = op { data.len() as u64 } else { 0 }).sum()
 }
 
+/// Returns whether the recovery of an unclean log in `dir` has used a resume point inside its last segment.
+pub fn has_resumed(disk: &SimDisk, dir: &Path, report: &RecoveryReport) -> bool {
+    let last = disk.names(dir).unwrap_or_default().into_iter().filter(|name| name.ends_with(".log")).max();
+    let bytes = last.and_then(|name| read_file(disk, &dir.join(name), 1 << 30).expect("read the segment"));
+    bytes.is_some_and(|bytes| report.scanned_bytes < bytes.len() as u64)
+}
+
 pub fn log_names(disk: &SimDisk) -> Vec<String> {
     names(disk).into_iter().filter(|name| name.ends_with(".log")).collect()
 }

@@ -9,7 +9,7 @@ use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::batch::{BatchHeader, crc_of};
 use chronik_protocol::marker::{Marker, MarkerType};
 use chronik_protocol::types::{LeaderEpoch, Offset};
-use chronik_storage::{CheckpointedOffsets, FileCache, LastShutdown, Log, LogOptions, SequenceCheck};
+use chronik_storage::{CheckpointedOffsets, FileCache, LastShutdown, Log, LogOptions, RecoveryReport, SequenceCheck};
 
 use crate::crash::model::{Batch, Expected, NO_PRODUCER, Producer, Version, end_of, follows_large_gap};
 use crate::crash::workload::{PRODUCERS, TOPIC_ID, log_dir, read_checkpoints};
@@ -49,6 +49,11 @@ pub struct Opener {
 impl Opener {
     /// Opens the log and reads all of its batches.
     pub fn open(&self, disk: &SimDisk, last_shutdown: LastShutdown) -> (Log, ObservedLog) {
+        let (log, observed, _) = self.open_with_report(disk, last_shutdown);
+        (log, observed)
+    }
+
+    pub fn open_with_report(&self, disk: &SimDisk, last_shutdown: LastShutdown) -> (Log, ObservedLog, RecoveryReport) {
         let checkpointed = read_checkpoints(disk);
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
         let cache = FileCache::new(shared, self.pool.clone());
@@ -64,7 +69,7 @@ impl Opener {
             log_end: log.log_end_offset(),
             batches: read_all(&log),
         };
-        (log, observed)
+        (log, observed, recovery)
     }
 }
 

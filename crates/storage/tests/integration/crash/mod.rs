@@ -25,6 +25,8 @@ use chronik_protocol::types::LeaderEpoch;
 use chronik_storage::LastShutdown;
 use model::{Expected, Fact, end_of};
 
+use crate::common::has_resumed;
+
 /// The maximum number of post-crash disk images to check for each point between two disk operations.
 const IMAGES_PER_BOUNDARY: usize = 24;
 /// One in this many post-crash disk images is also tested with a second crash during its recovery.
@@ -51,6 +53,8 @@ struct Counts {
     boundaries: usize,
     /// The number of power losses tested during the workload.
     images: usize,
+    /// The number of those whose recovery used a resume point.
+    resumed: usize,
     /// The number of process kills tested during the workload.
     kills: usize,
     /// The number of power losses tested during recovery.
@@ -83,7 +87,7 @@ fn log_recovers_from_every_power_loss() {
     }
     println!("{counts:?}");
     assert!(counts.images >= target);
-    assert!(counts.kills > 0 && counts.in_recovery > 0, "{counts:?}");
+    assert!(counts.kills > 0 && counts.in_recovery > 0 && counts.resumed > 0, "{counts:?}");
 }
 
 #[test]
@@ -130,7 +134,8 @@ fn check_boundary(seed: u64, replay: &Replay<'_>, opener: &Opener, expected: &Ex
         if expected.closed {
             check_clean_start(&disk, opener, expected);
         }
-        let (log, observed) = opener.open(&disk, LastShutdown::Unclean);
+        let (log, observed, report) = opener.open_with_report(&disk, LastShutdown::Unclean);
+        counts.resumed += usize::from(has_resumed(&disk, &workload::log_dir(), &report));
         let version = check_contents(&observed, expected);
         check_derived(&log, version, opener.now_ms);
         drop(log);

@@ -9,7 +9,7 @@ use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::batch::Compression;
 use chronik_protocol::types::{Offset, PartitionId, PartitionKey};
 use chronik_storage::journal::{FILE_NAMES, Journal};
-use chronik_storage::{CheckpointedOffsets, LastShutdown, Log, LogOptions};
+use chronik_storage::{CheckpointedOffsets, LastShutdown, Log, LogOptions, RecoveryReport};
 
 use crate::common::*;
 
@@ -19,6 +19,7 @@ const LOGS: usize = 3;
 const PAGE_BYTES: usize = 4096;
 /// The size at which a journal file is sealed: its header and four small blocks.
 const CHECKPOINT_BYTES: u64 = 6 * PAGE_BYTES as u64;
+const SNAPSHOT_INTERVAL_BYTES: u32 = 500;
 
 type Batches = Vec<Vec<u8>>;
 
@@ -40,11 +41,14 @@ fn open_journal(disk: &SimDisk) -> Journal {
         .expect("replay the journal")
 }
 
-fn open_log(disk: &SimDisk, journal: &Arc<Journal>, index: usize) -> Log {
+fn recover_log(disk: &SimDisk, index: usize, snapshot_interval_bytes: Option<u32>) -> (Log, RecoveryReport) {
     let (path, checkpointed) = (data_path(&format!("t-{index}")), CheckpointedOffsets::default());
-    let options = LogOptions { is_acknowledged_durably: true, ..options() };
-    let (mut log, _) = Log::open_in(&files(disk), path, TOPIC_ID, options, checkpointed, LastShutdown::Unclean, NOW)
-        .expect("open the log");
+    let options = LogOptions { is_acknowledged_durably: true, snapshot_interval_bytes, ..options() };
+    Log::open_in(&files(disk), path, TOPIC_ID, options, checkpointed, LastShutdown::Unclean, NOW).expect("open the log")
+}
+
+fn open_log(disk: &SimDisk, journal: &Arc<Journal>, index: usize) -> Log {
+    let (mut log, _) = recover_log(disk, index, None);
     let key = PartitionKey { topic_id: TOPIC_ID, index: PartitionId(index as i32) };
     log.attach_journal(journal.clone(), key).expect("attach the journal");
     log
@@ -126,7 +130,7 @@ struct Step {
 fn run_workload(seed: u64) -> (SimDisk, Vec<Step>) {
     let (mut rng, mut directory, mut steps) = (Rng(seed), Directory::started(), Vec::new());
     let log = &mut directory.logs[0];
-    log.set_options(LogOptions { snapshot_interval_bytes: Some(500), ..log.options().clone() });
+    log.set_options(LogOptions { snapshot_interval_bytes: Some(SNAPSHOT_INTERVAL_BYTES), ..log.options().clone() });
     directory.disk.record();
     for _ in 0..70 {
         steps.push(directory.step());
@@ -148,11 +152,33 @@ fn run_workload(seed: u64) -> (SimDisk, Vec<Step>) {
     (directory.disk, steps)
 }
 
-/// Cuts the power between every two disk operations of a workload, and sometimes again during the replay. Returns the
-/// number of crash images, and how many of them had a journal to replay.
-fn cut_power(disk: &SimDisk, steps: &[Step], seed: u64) -> (usize, usize) {
-    let mut images = 0;
-    let mut restored = 0;
+#[derive(Debug, Default)]
+struct CrashCounts {
+    images: usize,
+    /// The number of images that had a journal to replay.
+    restored: usize,
+    /// The number of log recoveries that found a `.replayed` hint.
+    hinted: usize,
+    /// The number of those that also used a resume point.
+    resumed: usize,
+}
+
+/// Replays the journal, recovers the logs with resume points enabled, and returns their contents.
+fn recover_image(image: &SimDisk, counts: &mut CrashCounts) -> Vec<Batches> {
+    drop(open_journal(image));
+    let recover = |index: usize| {
+        let dir = data_path(&format!("t-{index}"));
+        let is_hinted = image.names(&dir).unwrap_or_default().iter().any(|name| name.ends_with(".replayed"));
+        let (log, report) = recover_log(image, index, Some(SNAPSHOT_INTERVAL_BYTES));
+        counts.hinted += usize::from(is_hinted);
+        counts.resumed += usize::from(is_hinted && has_resumed(image, &dir, &report));
+        read_all(&log)
+    };
+    (0..LOGS).map(recover).collect()
+}
+
+/// Cuts the power between every two disk operations of a workload, and sometimes again during the replay.
+fn cut_power(disk: &SimDisk, steps: &[Step], seed: u64, counts: &mut CrashCounts) {
     let history = disk.history();
     let mut replay = history.replay();
     for (before, after) in steps.iter().zip(&steps[1..]) {
@@ -160,36 +186,33 @@ fn cut_power(disk: &SimDisk, steps: &[Step], seed: u64) -> (usize, usize) {
             let is_finished = replay.boundary() == after.boundary;
             let candidates = if is_finished { vec![after] } else { vec![before, after] };
             for (mode, image) in replay.images(seed, 6) {
-                images += 1;
+                counts.images += 1;
                 image.record();
                 drop(open_journal(&image));
                 let replayed = image.history();
-                restored += usize::from(replayed.ops().len() > 4);
+                counts.restored += usize::from(replayed.ops().len() > 4);
                 let mut crashed = vec![image];
                 let mut interrupted = replayed.replay();
-                while images % 16 == 0 && interrupted.step().is_some() {
+                while counts.images % 16 == 0 && interrupted.step().is_some() {
                     crashed.extend(interrupted.images(seed, 2).map(|(_, image)| image));
                 }
-                for recovered in crashed.into_iter().map(|image| Directory::open(image).contents()) {
+                for recovered in crashed.iter().map(|image| recover_image(image, counts)) {
                     let context = format!("seed {seed}, boundary {}, {mode:?}", replay.boundary());
                     assert_is_between(&recovered, &candidates, &context);
                 }
             }
         }
     }
-    (images, restored)
 }
 
 #[test]
 fn durable_records_survive_every_power_loss() {
-    let (mut images, mut restored) = (0, 0);
+    let mut counts = CrashCounts::default();
     for seed in 0..if cfg!(debug_assertions) { 6 } else { 60 } {
         let (disk, steps) = run_workload(seed);
-        let counts = cut_power(&disk, &steps, seed);
-        images += counts.0;
-        restored += counts.1;
+        cut_power(&disk, &steps, seed, &mut counts);
     }
-    assert!(images > 1_000 && restored > images / 4, "{restored} of {images} images had a journal to replay");
+    assert!(counts.images > 1_000 && counts.restored > counts.images / 4 && counts.resumed > 0, "{counts:?}");
 }
 
 /// Asserts that each log has the durable batches of one of the `steps`, and only batches that one of them has.
@@ -266,7 +289,9 @@ fn busy_log_is_written_once_and_survives_every_power_loss() {
     assert!(!log.needs_flush(), "a quiet log should return to the journal");
     directory.commit();
     steps.push(directory.step());
-    assert!(cut_power(&directory.disk, &steps, 1).1 > 0);
+    let mut counts = CrashCounts::default();
+    cut_power(&directory.disk, &steps, 1, &mut counts);
+    assert!(counts.restored > 0 && counts.hinted > 0, "{counts:?}");
 }
 
 #[test]
@@ -283,11 +308,16 @@ fn journal_grows_and_shrinks_with_the_number_of_logs() {
     assert_eq!(directory.journal.growth_bytes(), 3 * 3 * CHECKPOINT_BYTES);
 
     // The header and 22 blocks take four times the usual size.
-    for index in 0..22 {
-        assert!(!directory.journal.needs_checkpoint());
-        directory.append(index, 10);
+    for index in 0..21 {
+        directory.append(index % LOGS, 10);
         directory.commit();
+        assert!(!directory.journal.needs_checkpoint());
     }
+    directory.disk.record();
+    let mut steps = vec![directory.step()];
+    directory.append(0, 10);
+    directory.commit();
+    steps.push(directory.step());
     assert!(directory.journal.needs_checkpoint());
     assert_eq!(directory.after(CrashMode::KeepNone), directory.contents()[..LOGS]);
     assert!(directory.journal.growth_bytes() > 0, "a replay still needs space for the sealed file");
@@ -296,6 +326,11 @@ fn journal_grows_and_shrinks_with_the_number_of_logs() {
     assert!(directory.journal.fill_ratio() >= 1.0, "the checkpoint must not pause while the journal is full");
     directory.checkpoint();
     assert_eq!(directory.journal.growth_bytes(), 0);
+
+    steps.push(directory.step());
+    let mut counts = CrashCounts::default();
+    cut_power(&directory.disk, &steps, 1, &mut counts);
+    assert!(counts.hinted > 0, "{counts:?}");
 }
 
 #[test]
