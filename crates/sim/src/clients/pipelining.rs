@@ -22,6 +22,8 @@ const FIRST_PRODUCER: u32 = 20;
 /// The sizes of the large records, each of which is sent once. Fetches of at least 64 KiB are sent from the segment
 /// file, and batches above 128 KiB bypass the journal.
 const LARGE_RECORD_BYTES: [u64; 4] = [129 << 10, 65 << 10, 127 << 10, 129 << 10];
+/// The number of rounds without a pause after a large record. They find its log busy, so their fsyncs are paced.
+const BURST_ROUNDS: u32 = 6;
 
 /// A batch of one record that has not been acknowledged.
 struct PendingBatch {
@@ -49,11 +51,16 @@ pub async fn produce(run: RunContext) {
     let mut client = Client::new(&run);
     let producer_id = Some(init_producer_id(&mut client).await);
     let mut requests = 1;
+    let mut burst_rounds = 0;
     while !run.is_over() {
         let mut pending = Vec::new();
         for request in 0..requests {
             for (partition, next) in (0..).zip(&mut next_records) {
-                let size = large_sizes.pop_if(|_| run.below(15) == 0).unwrap_or_else(|| run.below(400));
+                let large_size = large_sizes.pop_if(|_| run.below(15) == 0);
+                if large_size.is_some() {
+                    burst_rounds = BURST_ROUNDS;
+                }
+                let size = large_size.unwrap_or_else(|| run.below(400));
                 let bytes = batch(next.producer, next.number, 1, producer_id, wall_ms(), size);
                 pending.push(PendingBatch { request, partition, record: *next, bytes });
                 next.number += 1;
@@ -61,7 +68,10 @@ pub async fn produce(run: RunContext) {
         }
         deliver(&mut client, pending).await;
         requests = MAX_IN_FLIGHT;
-        run.pause(1_200).await;
+        match burst_rounds {
+            0 => run.pause(1_200).await,
+            _ => burst_rounds -= 1,
+        }
     }
 }
 
