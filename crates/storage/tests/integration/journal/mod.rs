@@ -193,7 +193,7 @@ fn cut_power(disk: &SimDisk, steps: &[Step], seed: u64, counts: &mut CrashCounts
                 counts.restored += usize::from(replayed.ops().len() > 4);
                 let mut crashed = vec![image];
                 let mut interrupted = replayed.replay();
-                while counts.images % 16 == 0 && interrupted.step().is_some() {
+                while counts.images.is_multiple_of(16) && interrupted.step().is_some() {
                     crashed.extend(interrupted.images(seed, 2).map(|(_, image)| image));
                 }
                 for recovered in crashed.iter().map(|image| recover_image(image, counts)) {
