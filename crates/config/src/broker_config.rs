@@ -183,6 +183,8 @@ pub struct BrokerConfig {
     pub log_cleaner_enable: bool,
     /// `log.cleaner.backoff.ms`
     pub log_cleaner_backoff_ms: u64,
+    /// `log.cleaner.io.max.bytes.per.second`, or `None` if there is no limit. It is at least 1.
+    pub log_cleaner_max_bytes_per_second: Option<u64>,
     /// `log.cleaner.dedupe.buffer.size`
     pub log_cleaner_dedupe_buffer_bytes: u64,
     /// `log.flush.offset.checkpoint.interval.ms`
@@ -393,6 +395,8 @@ impl BrokerConfig {
             log_cleaner_enable: settings.bool("log.cleaner.enable"),
             log_check_interval_ms: settings.number("log.check.interval.ms"),
             log_cleaner_backoff_ms: settings.number("log.cleaner.backoff.ms"),
+            log_cleaner_max_bytes_per_second: Some(settings.double("log.cleaner.io.max.bytes.per.second") as u64)
+                .filter(|limit| (1..u64::MAX).contains(limit)),
             log_cleaner_dedupe_buffer_bytes: settings.number("log.cleaner.dedupe.buffer.size"),
             log_flush_offset_checkpoint_interval_ms: settings.number("log.flush.offset.checkpoint.interval.ms"),
             log_retention_check_interval_ms: settings.number("log.retention.check.interval.ms"),

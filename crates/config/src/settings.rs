@@ -187,6 +187,13 @@ impl Settings {
         }
     }
 
+    pub(crate) fn double(&self, name: &str) -> f64 {
+        match self.value(name) {
+            Some(Value::Double(value)) => value,
+            other => type_mismatch(name, "a double", &other),
+        }
+    }
+
     /// Returns the value of a short, int or long setting. Panics if the value is null or has another type.
     pub(crate) fn long(&self, name: &str) -> i64 {
         match self.value(name) {

@@ -18,6 +18,7 @@ mod output;
 mod tombstones;
 mod transactions;
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::ControlFlow;
@@ -127,6 +128,7 @@ pub struct Compaction {
     segment_limit: u64,
     options: CompactionOptions,
     now_ms: i64,
+    io_bytes: Cell<u64>,
 }
 
 /// A compacted segment that is durable in its `.cleaned` file but has not yet replaced the original segments.
@@ -179,6 +181,7 @@ impl Log {
             segment_limit: self.options.segment_limit(),
             options,
             now_ms,
+            io_bytes: Cell::new(0),
         };
         Ok(compaction.select_segments(first_dirty_offset)?.then_some(compaction))
     }
@@ -420,12 +423,16 @@ impl Compaction {
                 let is_compactable = header.last_offset() < state.end;
                 let kept = if is_compactable { self.compact(header, batch, state)? } else { BatchRetention::Whole };
                 changed |= !matches!(kept, BatchRetention::Whole);
+                let mut write = |header: &BatchHeader, batch: &[u8]| {
+                    self.io_bytes.update(|bytes| bytes + batch.len() as u64);
+                    output.push(header, batch)
+                };
                 match kept {
-                    BatchRetention::Whole => output.push(header, batch)?,
+                    BatchRetention::Whole => write(header, batch)?,
                     BatchRetention::Part(part) => {
                         let header =
                             BatchHeader::parse(&part).ok_or(CompactionError::Io(io::ErrorKind::InvalidData.into()))?;
-                        output.push(&header, &part)?;
+                        write(&header, &part)?;
                     }
                     BatchRetention::Nothing => {
                         removed_markers.extend(header.is_control().then_some(header.base_offset))
@@ -498,6 +505,11 @@ impl Compaction {
         self.shared.generation() != self.generation
     }
 
+    /// Returns the bytes that [`Compaction::run`] has read and written since the previous call.
+    pub fn take_io_bytes(&self) -> u64 {
+        self.io_bytes.take()
+    }
+
     /// Calls `visit` for each batch of a segment after verifying its CRC.
     fn each_batch(
         &self,
@@ -534,6 +546,7 @@ impl Compaction {
                 ScanItem::Invalid { position, offset } => return report_corruption(position, offset),
                 ScanItem::End => return Ok(ControlFlow::Continue(())),
             };
+            self.io_bytes.update(|bytes| bytes + size);
             match visit(&header, scan.batch(position, size)?) {
                 Ok(ControlFlow::Continue(())) => {}
                 Ok(flow) => return Ok(flow),

@@ -1,6 +1,7 @@
 //! Selects the partitions to compact, and reports their progress to the controller, which derives the removal bounds
 //! from it (`docs/decisions/compaction.md`).
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +19,30 @@ use crate::partitions::Partition;
 
 /// Maximum number of replicas in one report. The resulting metadata log entry has less than 100 KiB.
 const REPLICAS_PER_REPORT: usize = 2_000;
+/// The length of one pause of the [`Throttle`]. A shutdown or a new limit takes effect between two pauses.
+const THROTTLE_PAUSE: Duration = Duration::from_millis(5);
+
+/// The state of `log.cleaner.io.max.bytes.per.second`. It counts the bytes of batches, and only pauses as time.
+#[derive(Default)]
+struct Throttle {
+    /// The bytes for which the cleaner has not paused yet.
+    pending_bytes: Cell<u64>,
+}
+
+impl Throttle {
+    /// Counts `bytes`, and calls `pause` as often as `bytes_per_second` requires, or until that returns `None`.
+    fn wait(&self, bytes: u64, bytes_per_second: impl Fn() -> Option<u64>, mut pause: impl FnMut(Duration)) {
+        let mut pending_bytes = self.pending_bytes.take() + bytes;
+        while let Some(limit) = bytes_per_second() {
+            let bytes_per_pause = (limit as f64 * THROTTLE_PAUSE.as_secs_f64()).ceil() as u64;
+            if pending_bytes < bytes_per_pause {
+                return self.pending_bytes.set(pending_bytes);
+            }
+            pending_bytes -= bytes_per_pause;
+            pause(THROTTLE_PAUSE);
+        }
+    }
+}
 
 /// The local replicas that are compacted beyond their removal bound.
 #[derive(Default)]
@@ -65,9 +90,16 @@ impl LogCleaner {
         let partitions = &self.partitions;
         let keys: Vec<_> = partitions.all_open().iter().map(|partition| partition.key).collect();
         let mut progress = Progress::default();
+        let is_running = || !partitions.is_stopping() && !partitions.log_dir.has_failed();
+        let throttle = Throttle::default();
+        let limit = || partitions.settings.config().log_cleaner_max_bytes_per_second.filter(|_| is_running());
+        let should_continue = |bytes| {
+            throttle.wait(bytes, limit, |duration| partitions.env.tasks.pause_thread(duration));
+            is_running()
+        };
+
         for key in keys {
-            let should_continue = || !partitions.is_stopping() && !partitions.log_dir.has_failed();
-            if !should_continue() || !partitions.settings.config().log_cleaner_enable {
+            if !is_running() || !partitions.settings.config().log_cleaner_enable {
                 break;
             }
             // Partitions are looked up one at a time, because holding a reference to a partition prevents its log from
@@ -151,5 +183,30 @@ impl Partitions {
             min_free_bytes: self.settings.config().min_free_bytes,
             hash_key: self.env.random.uuid().into_bytes(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn throttle_pauses_equally_for_small_and_large_batches() {
+        for batch_bytes in [100, 1_000_000] {
+            let throttle = Throttle::default();
+            let mut paused = Duration::ZERO;
+            for _ in 0..3_000_000 / batch_bytes {
+                throttle.wait(batch_bytes, || Some(1_000_000), |duration| paused += duration);
+            }
+            assert_eq!(paused, Duration::from_secs(3));
+        }
+    }
+
+    #[test]
+    fn removing_the_limit_ends_a_long_wait() {
+        let throttle = Throttle::default();
+        let pauses = Cell::new(0);
+        throttle.wait(1 << 20, || (pauses.get() < 2).then_some(1), |_| pauses.update(|count| count + 1));
+        assert_eq!((pauses.get(), throttle.pending_bytes.get()), (2, 0));
     }
 }

@@ -63,7 +63,8 @@ pub(super) const KEYS: &[Key] = &[
     broker("log.cleaner.io.buffer.size", Int, Some("524288"), AtLeast(0), ClusterWide,
         "Combined size of the read and write buffers of all log cleaner threads."),
     broker("log.cleaner.io.max.bytes.per.second", Double, Some("1.7976931348623157E308"), Any, ClusterWide,
-        "Maximum combined read and write rate of all log cleaner threads, in bytes per second."),
+        "Maximum combined read and write rate of compaction, in bytes per second. A value below 1 means no limit.")
+        .is(Supported),
     broker("log.cleaner.max.compaction.lag.ms", Long, Some("9223372036854775807"), AtLeast(1), ClusterWide,
         "Maximum time before a record in a compacted topic becomes eligible for compaction. Topics can override this \
          with `max.compaction.lag.ms`.").is(Supported),

@@ -500,7 +500,7 @@ fn secrets_cannot_be_set_dynamically() {
 }
 
 /// A non-default value for every supported setting whose update mode is cluster-wide.
-const NON_DEFAULT_VALUES: [(&str, &str); 41] = [
+const NON_DEFAULT_VALUES: [(&str, &str); 42] = [
     ("broker.replacement.timeout.ms", "1"),
     ("compression.gzip.level", "9"),
     ("compression.type", "zstd"),
@@ -514,6 +514,7 @@ const NON_DEFAULT_VALUES: [(&str, &str); 41] = [
     ("log.cleaner.backoff.ms", "1"),
     ("log.cleaner.dedupe.buffer.size", "1"),
     ("log.cleaner.delete.retention.ms", "1"),
+    ("log.cleaner.io.max.bytes.per.second", "5.0E7"),
     ("log.cleaner.max.compaction.lag.ms", "1"),
     ("log.cleaner.min.cleanable.ratio", "0.1"),
     ("log.cleaner.min.compaction.lag.ms", "1"),

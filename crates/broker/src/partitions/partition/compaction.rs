@@ -14,15 +14,16 @@ use super::durable_log::DurableLog;
 use super::{Partition, State};
 
 impl Partition {
-    /// Compacts the log if compaction is due, and stops early if `should_continue` returns false. `bound` is `None` if
-    /// no other copy of the partition has existed up to `leader_epoch`. Blocks the calling thread.
+    /// Compacts the log if compaction is due. `should_continue` receives the bytes read and written since its previous
+    /// call, and can stop the compaction early. `bound` is `None` if no other copy of the partition has existed up to
+    /// `leader_epoch`. Blocks the calling thread.
     pub(crate) fn compact(
         self: &Arc<Self>,
         leader_epoch: LeaderEpoch,
         bound: Option<RemovalBound>,
         mut options: CompactionOptions,
         now_ms: i64,
-        should_continue: &dyn Fn() -> bool,
+        should_continue: &dyn Fn(u64) -> bool,
     ) {
         let is_only_copy = bound.is_none();
         self.set_removal_bound(bound);
@@ -44,7 +45,7 @@ impl Partition {
             let needs_bound = is_only_copy && state.role.epoch() > leader_epoch;
             if needs_bound { Ok(false) } else { state.log.replace_segments(rewritten) }
         };
-        let result = compaction.run(should_continue, replace);
+        let result = compaction.run(&|| should_continue(compaction.take_io_bytes()), replace);
         if let Err(e) = &result {
             self.with_log(|log| handle_error(log, e));
         }

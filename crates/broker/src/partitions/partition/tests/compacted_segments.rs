@@ -36,7 +36,7 @@ fn dirty_log() -> Fixture {
 
 /// Compacts the log, cuts the power and truncates the last batch of the first segment. Returns the offset ranges that
 /// recovery reports as corrupt.
-fn ranges_after_compaction(fixture: &Fixture, should_continue: &dyn Fn() -> bool) -> Vec<(Offset, Offset)> {
+fn ranges_after_compaction(fixture: &Fixture, should_continue: &dyn Fn(u64) -> bool) -> Vec<(Offset, Offset)> {
     let options = CompactionOptions {
         min_cleanable_dirty_ratio: 0.0,
         min_compaction_lag_ms: 0,
@@ -67,7 +67,7 @@ fn ranges_after_compaction(fixture: &Fixture, should_continue: &dyn Fn() -> bool
 
 #[test]
 fn truncated_segment_is_noticed_after_compaction() {
-    assert_eq!(ranges_after_compaction(&dirty_log(), &|| true), [(Offset(2), Offset(3))]);
+    assert_eq!(ranges_after_compaction(&dirty_log(), &|_| true), [(Offset(2), Offset(3))]);
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn truncated_segment_is_noticed_if_an_fsync_was_queued_before_compaction() {
     let fixture = dirty_log();
     append_key(&fixture, b'g');
     assert!(!fixture.syncs.is_idle());
-    assert_eq!(ranges_after_compaction(&fixture, &|| true), [(Offset(2), Offset(3))]);
+    assert_eq!(ranges_after_compaction(&fixture, &|_| true), [(Offset(2), Offset(3))]);
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn truncated_segment_is_noticed_if_compaction_ended_early() {
     let fixture = dirty_log();
     let size_before = fixture.partition.with_log(|log| log.size_bytes());
     assert_eq!(
-        ranges_after_compaction(&fixture, &|| fixture.partition.with_log(|log| log.size_bytes()) == size_before),
+        ranges_after_compaction(&fixture, &|_| fixture.partition.with_log(|log| log.size_bytes()) == size_before),
         [(Offset(2), Offset(3))]
     );
     assert_eq!(
@@ -91,4 +91,15 @@ fn truncated_segment_is_noticed_if_compaction_ended_early() {
         0,
         "the compaction should not complete"
     );
+}
+
+#[test]
+fn compaction_reports_the_bytes_that_it_reads_and_writes() {
+    let total_bytes = std::cell::Cell::new(0);
+    ranges_after_compaction(&dirty_log(), &|bytes| {
+        total_bytes.update(|total| total + bytes);
+        true
+    });
+    // Six batches are read for the offset map and again for the new segments, which keep five.
+    assert_eq!(total_bytes.get(), (6 + 6 + 5) * BATCH_BYTES as u64);
 }
