@@ -48,7 +48,6 @@ pub const SECTIONS: [Section; 14] = [
         Table(Named(&[
             ("6 partitions, full speed (MB/s)", FULL_SPEED, "MB/s"),
             ("The same: bytes written for each byte of records", FULL_SPEED, "device bytes/record byte"),
-            ("The same: resident memory per node afterward (MB)", FULL_SPEED, "RSS MB"),
             ("6 partitions, 82 MB/s: p50 (ms)", PACED, "p50 ms"),
             ("The same: p99 (ms)", PACED, "p99 ms"),
             ("1,000 partitions with keys, 20 MB/s: p50 (ms)", KEYED_PACED, "p50 ms"),
