@@ -5,7 +5,8 @@
 //!
 //! Each connection is one task. On a TLS or SASL client listener, the task starts on the handshake thread and moves to
 //! a worker after authentication. A connection that carries inter-node requests runs on the control thread, and one
-//! that carries a very large request runs on a bulk thread until it has sent the response.
+//! that carries a very large request runs on a bulk thread until it has sent the response. Its first Produce, Fetch or
+//! OffsetCommit request can move a connection to a worker with less load.
 
 use std::future::{Future, pending, poll_fn};
 use std::io;
@@ -33,7 +34,7 @@ use super::connections::ConnectionGuard;
 use super::input::{FrameReader, InputError, ReadLimit, ReadStatus};
 use super::output::ResponseWriter;
 use super::pipeline::{PendingResponse, Pipeline, scheduling_of};
-use super::placement::Thread;
+use super::placement::{Thread, WorkerAssignment};
 use super::relay::accept_relay;
 use crate::access::authorization::is_node;
 use crate::cluster::peers::{NODE_CLIENT_ID, OpenConnection};
@@ -101,6 +102,9 @@ pub(super) struct Connection {
     /// Whether the connection carries the requests of an HTTP client, which the HTTP server has authenticated.
     is_relay: bool,
     thread: Thread,
+    /// The index of the worker that handles the connection's Kafka requests.
+    worker: usize,
+    assignment: Option<WorkerAssignment>,
     memory: MemoryShare,
     /// The reason that no more input will be read. Requests that were already received are still handled.
     end_of_input: Option<StopReason>,
@@ -145,6 +149,8 @@ impl Connection {
             is_client: false,
             is_relay: false,
             thread,
+            worker: network.workers.initial(origin.connection_id),
+            assignment: None,
             memory: MemoryShare::default(),
             end_of_input: None,
             closing: None,
@@ -182,16 +188,15 @@ impl Connection {
     /// Returns the thread on which the connection belongs, given what it has received so far.
     fn proper_thread(&self) -> Thread {
         let is_authenticated = || self.authentication.as_ref().is_none_or(|sasl| sasl.is_authenticated());
+        let worker = Thread::Worker(self.worker);
         match self.thread {
             _ if self.is_node && !self.is_client => Thread::Control,
-            Thread::Worker | Thread::Bulk if self.has_large_request() => Thread::Bulk,
-            Thread::Bulk => Thread::Worker,
-            _ if self.is_client => Thread::Worker,
+            Thread::Worker(_) | Thread::Bulk if self.has_large_request() => Thread::Bulk,
+            Thread::Bulk => worker,
+            _ if self.is_client => worker,
             // A client can imitate the first bytes of a node. A real node moves back at its first inter-node request.
-            Thread::Control if self.input.buffered_bytes() > MAX_UNIDENTIFIED_BYTES && is_authenticated() => {
-                Thread::Worker
-            }
-            Thread::Handshake if is_authenticated() => Thread::Worker,
+            Thread::Control if self.input.buffered_bytes() > MAX_UNIDENTIFIED_BYTES && is_authenticated() => worker,
+            Thread::Handshake if is_authenticated() => worker,
             thread => thread,
         }
     }
@@ -209,7 +214,6 @@ impl Connection {
         self.thread = self.proper_thread();
         let thread = self.thread;
         let tasks = self.network.env.tasks.clone();
-        let connection_id = self.origin.connection_id;
         let served = async move {
             // Sockets and timers are bound to the runtime that created them, so both must be registered again.
             self.idle = Box::pin(tokio::time::sleep(self.idle_timeout));
@@ -220,7 +224,7 @@ impl Connection {
             }
             self.serve(chain).await;
         };
-        thread.spawn(&*tasks, connection_id, Box::pin(served));
+        thread.spawn(&*tasks, Box::pin(served));
     }
 
     async fn run(&mut self, chain: &mut ClientChain) -> StopReason {
@@ -540,6 +544,9 @@ impl Connection {
             self.is_client = true;
             return true;
         }
+        if self.is_client && self.assign_worker() {
+            return true;
+        }
         if self.is_client && self.thread != self.proper_thread() {
             return false;
         }
@@ -562,6 +569,18 @@ impl Connection {
         };
         self.requests.push_started(response, bytes, scheduling, cx);
         self.requests.is_congested = !self.is_node && self.network.requests.is_congested();
+        true
+    }
+
+    /// Selects the connection's final worker if its next request shows what it is used for. Returns whether it did.
+    fn assign_worker(&mut self) -> bool {
+        if self.assignment.is_some() {
+            return false;
+        }
+        let api_key = self.requests.next_waiting().and_then(|frame| frame::api_key(frame));
+        self.assignment = api_key.and_then(|api_key| self.network.workers.assign(api_key, self.worker));
+        let Some(assignment) = &self.assignment else { return false };
+        self.worker = assignment.index;
         true
     }
 

@@ -314,7 +314,7 @@ impl ConnectionGuard {
         let [clients, inter_node, nodes] = &self.connections.slots;
         let slots = match thread {
             Thread::Handshake => clients,
-            Thread::Worker | Thread::Bulk => inter_node,
+            Thread::Worker(_) | Thread::Bulk => inter_node,
             Thread::Control => nodes,
         };
         self.slot = Some(slots.clone().acquire(self.ip).await);

@@ -20,7 +20,7 @@ use super::authentication::{IdentityProviders, NodeAccounts, tls_handshake};
 use super::connection::Connection;
 use super::connections::{ConnectionAttempt, ConnectionGuard, Connections};
 use super::gate::StartupGate;
-use super::placement::{NodeDetector, PEEK_TIMEOUT, Thread, starts_like_node};
+use super::placement::{NodeDetector, PEEK_TIMEOUT, Thread, Workers, starts_like_node};
 use crate::access::audit::{Actor, Audit};
 use crate::cluster::certificates::TlsListeners;
 use crate::cluster::peers::Peers;
@@ -119,10 +119,11 @@ pub(crate) struct Network {
     pub(crate) requests: Arc<RequestMemory>,
     pub(crate) responses: Arc<ResponseMemory>,
     pub(crate) connections: Arc<Connections>,
+    pub(crate) workers: Arc<Workers>,
     pub(crate) stop: Stop,
 }
 
-/// Spawns a task that accepts connections on `bound` and assigns them to the workers round-robin.
+/// Spawns a task that accepts connections on `bound`.
 pub(crate) fn accept(network: &Arc<Network>, mut bound: BoundListener) {
     let pools: Vec<BlockPool> = (0..network.env.tasks.workers()).map(|_| BlockPool::default()).collect();
     let tasks = network.env.tasks.clone();
@@ -271,9 +272,11 @@ fn admit(
     origin.arrival = arrival;
     *origin.sent_after.lock() = network.api.metadata_offset();
     origin.is_controller_listener = config.listeners.get(listener).is_some_and(|listener| listener.controller);
-    let pool = pools[origin.connection_id as usize % pools.len()].clone();
+    let worker = network.workers.initial(origin.connection_id);
+    let pool = pools[worker].clone();
     // Listeners that only nodes use bypass the thread for clients' handshakes.
-    let thread = if attempt.is_unauthenticated && !attempt.is_inter_node { Thread::Handshake } else { Thread::Worker };
+    let thread =
+        if attempt.is_unauthenticated && !attempt.is_inter_node { Thread::Handshake } else { Thread::Worker(worker) };
     let serves_nodes =
         [config.inter_broker.controllers.index, config.inter_broker.brokers.index].contains(&Some(listener));
     let shared = network.clone();
@@ -308,9 +311,8 @@ fn serve_on(
     mut guard: ConnectionGuard,
 ) {
     let tasks = network.env.tasks.clone();
-    let connection_id = origin.connection_id;
     if thread != Thread::Control {
-        guard.set_closer(connection_id, incoming.closer());
+        guard.set_closer(origin.connection_id, incoming.closer());
     }
     let served = async move {
         if guard.is_unauthenticated()
@@ -331,7 +333,7 @@ fn serve_on(
         }
         Connection::new(network, stream, origin, pool, guard, thread).serve(chain).await;
     };
-    thread.spawn(&*tasks, connection_id, Box::pin(served));
+    thread.spawn(&*tasks, Box::pin(served));
 }
 
 /// Waits for the client's first byte, so that silent connections occupy no slots, and then for a handshake slot.

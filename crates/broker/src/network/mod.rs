@@ -20,4 +20,5 @@ pub(crate) use authentication::{
 pub(crate) use connections::Connections;
 pub(crate) use gate::StartupGate;
 pub(crate) use listener::{Network, accept, bind_all, bind_http, spawn_forced_closer};
+pub(crate) use placement::Workers;
 pub(crate) use relay::connect_locally;

@@ -43,13 +43,14 @@ pub(crate) fn connect_locally(network: &Arc<Network>, client: &Origin) -> io::Re
     };
     let (near, far) = tokio::io::duplex(PIPE_BYTES);
     let shared = network.clone();
+    let thread = Thread::Worker(network.workers.initial(id));
     let served = async move {
         let mut connection =
-            Connection::new(shared, Box::new(far), origin.clone(), BlockPool::default(), guard, Thread::Worker);
+            Connection::new(shared, Box::new(far), origin.clone(), BlockPool::default(), guard, thread);
         connection.become_relay(origin);
         connection.serve(ClientChain::default()).await;
     };
-    Thread::Worker.spawn(&*network.env.tasks, id, Box::pin(served));
+    thread.spawn(&*network.env.tasks, Box::pin(served));
     Ok(Box::new(near))
 }
 

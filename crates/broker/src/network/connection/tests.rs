@@ -49,7 +49,7 @@ fn started_request_completes_even_if_client_does_not_read() {
         let guard =
             network.connections.admit(attempt, &network.settings.config()).expect("connection should be admitted");
         let connection =
-            Connection::new(network.clone(), Box::new(ours), origin(), BlockPool::default(), guard, Thread::Worker);
+            Connection::new(network.clone(), Box::new(ours), origin(), BlockPool::default(), guard, Thread::Worker(0));
         let serving = tokio::spawn(connection.serve(ClientChain::default()));
         send(&mut client, &ApiVersionsRequest::default(), 0).await;
         wait_until("a response should be buffered for the client", || network.responses.bytes() > 0).await;

@@ -110,6 +110,7 @@ pub(super) async fn listen(
         requests: Arc::new(RequestMemory::new(config.queued_max_request_bytes)),
         responses: Arc::new(ResponseMemory::new(config.memory_limit_bytes)),
         connections: Arc::new(Connections::new(env.tasks.open_file_limit(), config)),
+        workers: network::Workers::new(env.tasks.workers()),
         stop,
         settings,
         env,

@@ -1,6 +1,7 @@
 //! Tests of Produce: response order, `acks`, preservation of batch bytes, idempotence and log append time.
 
 use crate::support::batch::{Batch, TIMESTAMP_TYPE_BIT, parse_batches};
+use crate::support::broker::Broker;
 use crate::support::conn::request;
 use crate::support::errors::{OUT_OF_ORDER_SEQUENCE_NUMBER, UNKNOWN_TOPIC_OR_PARTITION};
 use crate::support::requests::*;
@@ -227,4 +228,26 @@ fn corrupt_batch_does_not_fail_other_partitions() {
     assert!(errors == [2, 0] || errors == [0, 2], "{errors:?}");
     assert_eq!(list_offset(&mut conn, name, -1).offset, 1);
     assert_eq!(list_offset(&mut conn, "half.bad", -1).offset, 0);
+}
+
+#[test]
+fn producers_that_each_open_two_connections_use_all_workers() {
+    const VALUE_BYTES: usize = 10_000;
+    let broker = Broker::start_with(&["num.worker.threads=2"]).expect("the broker should start");
+    let name = "spread";
+    topic(&broker, name);
+    let batch = Batch::one(&[0; VALUE_BYTES]);
+    let mut connections = Vec::new();
+    for _ in 0..4 {
+        // A Java producer keeps its bootstrap connection open.
+        let mut bootstrap = connect(&broker);
+        describe(&mut bootstrap, None, false);
+        let mut conn = connect(&broker);
+        (0..10).for_each(|_| assert_eq!(write(&mut conn, name, 0, &batch).error, 0));
+        connections.extend([bootstrap, conn]);
+    }
+
+    // Another thread appends the first batch.
+    let mut written = broker.bytes_written_by_workers().into_iter().flatten();
+    assert!(written.all(|bytes| bytes >= 19 * VALUE_BYTES as u64), "{:?}", broker.bytes_written_by_workers());
 }

@@ -250,6 +250,16 @@ impl Broker {
         Some((field("VmRSS:")?, field("VmHWM:")?))
     }
 
+    /// Returns the bytes that each worker thread has written, or `None` for an external broker or without `/proc`.
+    pub fn bytes_written_by_workers(&self) -> Option<Vec<u64>> {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.process.as_ref()?.child.id())).ok()?;
+        let read = |thread: &Path, name| std::fs::read_to_string(thread.join(name)).ok();
+        let threads = threads.flatten().map(|thread| thread.path());
+        let workers = threads.filter(|thread| read(thread, "comm").is_some_and(|name| name.starts_with("worker-")));
+        let parse = |io: String| io.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok());
+        workers.map(|worker| read(&worker, "io").and_then(parse)).collect()
+    }
+
     /// Resets the peak resident set size to the current one, if the kernel supports that (`clear_refs`, Linux 4.0).
     pub fn reset_peak_rss(&self) {
         if let Some(process) = &self.process {
