@@ -25,8 +25,8 @@ fn checkpoint_pause(logs: usize) -> Duration {
 }
 
 impl Partitions {
-    /// Flushes all open logs, closes those that have not been used since the previous call, and writes the checkpoint
-    /// files. Blocks the calling thread.
+    /// Flushes the open logs, closes those that have not been used since the previous call, and writes the checkpoint
+    /// files. Records that are journaled meanwhile can remain unflushed. Blocks the calling thread.
     pub(crate) fn checkpoint(&self) {
         self.checkpoint_journal();
         let open = self.all_open();
@@ -36,7 +36,7 @@ impl Partitions {
                 // Shutdown flushes all logs and writes the checkpoints itself.
                 return;
             }
-            if partition.flush() {
+            if partition.flush_unless_journaled() {
                 self.env.tasks.pause_thread(pause);
             }
             if !partition.was_used() && self.evict(&partition) {

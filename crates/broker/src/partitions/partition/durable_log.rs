@@ -28,9 +28,12 @@ use crate::log_dir::LogDir;
 
 /// Maximum number of entries in `uncommitted_appends`. The limit is reached only if the high watermark stalls.
 const MAX_UNCOMMITTED_APPENDS: usize = 16_384;
-/// The unflushed bytes at which a log starts an fsync that nothing waits for. A much larger one would occupy the disk
+/// The unflushed bytes at which a log with `flush.mode=async` starts an fsync. A much larger one would occupy the disk
 /// for seconds, and delay the fsyncs of the metadata log and of other partitions.
-const MAX_UNFLUSHED_BYTES: u64 = 16 << 20;
+const MAX_ASYNC_BYTES: u64 = 16 << 20;
+/// The same for a log whose records are durable in the journal. Its producers wait for the journal's commits, which
+/// queue behind this fsync for 4 ms on a disk with 125 MB/s.
+const MAX_JOURNALED_BYTES: u64 = 512 << 10;
 /// The size in bytes of the record in a marker.
 const MARKER_RECORD_BYTES: usize = 17;
 
@@ -387,8 +390,11 @@ impl DurableLog {
 
     /// Returns whether an fsync should start: for an acknowledgment, to free file descriptors, or to keep it small.
     pub(super) fn is_sync_due(&self) -> bool {
-        let unflushed_bytes = self.appended_bytes - self.pacer.covered_bytes;
-        self.awaits_sync() || self.should_sync() || unflushed_bytes >= MAX_UNFLUSHED_BYTES
+        let max_bytes = match self.config.flush_mode {
+            FlushMode::Sync => MAX_JOURNALED_BYTES,
+            FlushMode::Async => MAX_ASYNC_BYTES,
+        };
+        self.awaits_sync() || self.should_sync() || self.appended_bytes - self.pacer.covered_bytes >= max_bytes
     }
 
     /// Returns whether an fsync is queued or running.

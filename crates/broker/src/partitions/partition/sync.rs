@@ -35,11 +35,22 @@ impl Partition {
     /// Fsyncs the appended records on the calling thread, unless an fsync is already running. Returns whether it
     /// has started an fsync.
     pub(crate) fn flush(self: &Arc<Self>) -> bool {
+        self.flush_unless(|_| false)
+    }
+
+    /// Like [`Partition::flush`], but skips a log that the next checkpoint of the journal flushes anyway.
+    pub(crate) fn flush_unless_journaled(self: &Arc<Self>) -> bool {
+        self.flush_unless(|log| log.synced_offset() < log.durable_offset())
+    }
+
+    fn flush_unless(self: &Arc<Self>, can_wait: fn(&Log) -> bool) -> bool {
         let mut state = self.state.lock();
         if state.log.checkpoint_epochs() {
             // A running fsync covers only the writes that were scheduled before it started, so it would miss the new
             // leader epoch checkpoint. Finish that fsync first, so that a new one can be queued below.
             self.finish_syncs(&mut state);
+        } else if can_wait(&state.log) {
+            return false;
         }
         let is_started = state.log.queue_sync().is_some();
         self.run_queued_sync(&mut state);

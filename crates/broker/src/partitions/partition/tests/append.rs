@@ -8,6 +8,26 @@ use bytes::Bytes;
 
 use super::*;
 
+fn with_journal() -> Fixture {
+    let fixture = Fixture::new("sync");
+    let partition = &fixture.partition;
+    let journal = partition.log_dir.data_dir().journal().clone();
+    partition.set_config(config("sync"), LogOptions { uses_journal: true, ..LogOptions::default() });
+    let attached = partition.with_log(|log| log.writable().map(|log| log.attach_journal(journal, partition.key)));
+    assert!(matches!(attached, Ok(Ok(()))));
+    fixture
+}
+
+/// Appends a record of 100 KiB, runs the jobs that this starts, and returns the synced offset.
+fn append_durably(fixture: &Fixture, sequence: i32) -> Offset {
+    fixture.append_value(sequence, &vec![0; 100 << 10]).expect("the append succeeds");
+    while !fixture.syncs.is_idle() {
+        fixture.syncs.run_one();
+    }
+    assert_eq!(fixture.partition.offsets().high_watermark, i64::from(sequence) + 1);
+    fixture.partition.with_log(|log| log.synced_offset())
+}
+
 fn set_write_state(fixture: &Fixture, write_state: &str) {
     let overrides = [("flush.mode", "async"), ("write.state", write_state)];
     let config = TopicConfig::resolve(&Settings::defaults(), overrides.into_iter());
@@ -74,12 +94,8 @@ async fn produce_request_does_not_block_its_thread_while_the_state_is_locked() {
 
 #[tokio::test(start_paused = true)]
 async fn small_fsync_of_a_busy_log_waits_for_its_timer() {
-    let fixture = Fixture::new("sync");
+    let fixture = with_journal();
     let partition = &fixture.partition;
-    let journal = partition.log_dir.data_dir().journal().clone();
-    partition.set_config(config("sync"), LogOptions { uses_journal: true, ..LogOptions::default() });
-    let attached = partition.with_log(|log| log.writable().map(|log| log.attach_journal(journal, partition.key)));
-    assert!(matches!(attached, Ok(Ok(()))));
     fixture.append(0);
     for sequence in 1..20 {
         fixture.append_value(sequence, &vec![0; 129 << 10]).expect("the append succeeds");
@@ -107,4 +123,26 @@ fn async_log_starts_a_flush_after_16_mib() {
     fixture.syncs.run_one();
     fixture.append(16);
     assert!(fixture.syncs.is_idle());
+}
+
+#[test]
+fn journaled_log_is_flushed_in_steps_of_512_kib() {
+    let fixture = with_journal();
+    let synced = Vec::from_iter((0..14).map(|sequence| append_durably(&fixture, sequence).0));
+    // The first batch of a segment is not journaled.
+    assert_eq!(synced, [1, 1, 1, 1, 1, 1, 7, 7, 7, 7, 7, 7, 13, 13]);
+}
+
+#[test]
+fn periodic_flush_leaves_a_journaled_log_to_the_journal_unless_it_has_a_new_leader_epoch() {
+    let fixture = with_journal();
+    let partition = &fixture.partition;
+    append_durably(&fixture, 0);
+    append_durably(&fixture, 1);
+    assert!(!partition.flush_unless_journaled());
+
+    partition.apply_metadata(BrokerId(1), &led_by(1, 1), 0);
+    append_durably(&fixture, 2);
+    assert!(partition.flush_unless_journaled());
+    assert_eq!(partition.with_log(|log| log.synced_offset()), 3);
 }
