@@ -1,21 +1,18 @@
 // Work that competes with the producers of SustainedLoad.java.
 //
-//   backlog|replica|cleanup|commits BOOTSTRAP SECONDS
+//   backlog|replica|cleanup BOOTSTRAP SECONDS
 //
 // Prepares an amount of work in proportion to SECONDS, prints "ready", and waits for a line on stdin. Then does the
-// work, and prints "finished" with its rate in MB/s or commits/s.
+// work, and prints "finished" with its rate in MB/s.
 
 import java.nio.ByteBuffer;
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import java.util.Set;
 import java.util.SplittableRandom;
 import java.util.concurrent.Callable;
-import java.util.concurrent.locks.LockSupport;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.AlterConfigOp;
@@ -23,7 +20,6 @@ import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.admin.NewPartitionReassignment;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
-import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
@@ -35,13 +31,8 @@ import org.apache.kafka.common.serialization.LongSerializer;
 public final class BackgroundTask {
     private static final int VALUE_BYTES = 1024;
     private static final int RECORDS_PER_SECOND = 40_000;
-    private static final int GROUPS = 50;
-    private static final int MAX_IN_FLIGHT = 50;
-    /** Slightly above the required 10,000, because the measured rate cannot exceed the offered one. */
-    private static final int COMMITS_PER_SECOND = 10_500;
 
     private final String bootstrap;
-    private final int seconds;
     private final long records;
     private final Admin admin;
 
@@ -52,7 +43,6 @@ public final class BackgroundTask {
             case "backlog" -> task.prepareBacklog();
             case "replica" -> task.prepareReplica();
             case "cleanup" -> task.prepareCleanup();
-            case "commits" -> task.prepareCommits();
             default -> throw new IllegalArgumentException("unknown task " + args[0]);
         };
         System.out.println("ready");
@@ -65,13 +55,12 @@ public final class BackgroundTask {
 
     private BackgroundTask(String bootstrap, int seconds) {
         this.bootstrap = bootstrap;
-        this.seconds = seconds;
         records = (long) RECORDS_PER_SECOND * seconds;
         admin = Admin.create(Map.of("bootstrap.servers", bootstrap));
     }
 
     private Callable<Double> prepareBacklog() throws Exception {
-        var consumer = consumer("backlog");
+        var consumer = consumer();
         consumer.assign(fill("backlog", 6, records, Map.of()));
         return () -> {
             for (long read = 0; read < records;) read += consumer.poll(Duration.ofSeconds(1)).count();
@@ -105,45 +94,6 @@ public final class BackgroundTask {
         };
     }
 
-    private Callable<Double> prepareCommits() throws Exception {
-        var partition = fill("committed", 1, 1, Map.of()).get(0);
-        var consumers = new ArrayList<KafkaConsumer<ByteBuffer, ByteBuffer>>();
-        for (int i = 0; i < GROUPS; i++) {
-            consumers.add(consumer("group-" + i));
-            consumers.get(i).commitSync(Map.of(partition, new OffsetAndMetadata(0)));
-        }
-        commit(consumers, partition, seconds / 2.0);
-        return () -> commit(consumers, partition, seconds);
-    }
-
-    /** Commits at a fixed rate, verifies the last offset of each group, and returns the number of commits. */
-    private static double commit(
-            List<KafkaConsumer<ByteBuffer, ByteBuffer>> consumers, TopicPartition partition, double seconds) {
-        long start = System.nanoTime();
-        long round = 0;
-        var inFlight = new HashMap<Object, Integer>();
-        while (System.nanoTime() - start < seconds * 1e9) {
-            LockSupport.parkNanos(start + round * GROUPS * 1_000_000_000 / COMMITS_PER_SECOND - System.nanoTime());
-            var offsets = Map.of(partition, new OffsetAndMetadata(++round));
-            for (var consumer : consumers) {
-                if (inFlight.getOrDefault(consumer, 0) >= MAX_IN_FLIGHT) {
-                    consumer.commitSync(offsets);
-                    continue;
-                }
-                inFlight.merge(consumer, 1, Integer::sum);
-                consumer.commitAsync(offsets, (committed, error) -> {
-                    if (error != null) SustainedLoad.fail(error + ", caused by " + error.getCause());
-                    inFlight.merge(consumer, -1, Integer::sum);
-                });
-            }
-        }
-        for (var consumer : consumers) {
-            long offset = consumer.committed(Set.of(partition)).get(partition).offset();
-            if (offset != round) SustainedLoad.fail("read the committed offset " + offset + " instead of " + round);
-        }
-        return round * GROUPS;
-    }
-
     /** Creates a topic on node 1, and writes two records for each key. */
     private List<TopicPartition> fill(String topic, int partitions, long count, Map<String, String> topicConfig)
             throws Exception {
@@ -167,8 +117,8 @@ public final class BackgroundTask {
         return IntStream.range(0, partitions).mapToObj(i -> new TopicPartition(topic, i)).toList();
     }
 
-    private KafkaConsumer<ByteBuffer, ByteBuffer> consumer(String group) {
-        Map<String, Object> config = Map.of("bootstrap.servers", bootstrap, "group.id", group,
+    private KafkaConsumer<ByteBuffer, ByteBuffer> consumer() {
+        Map<String, Object> config = Map.of("bootstrap.servers", bootstrap, "group.id", "backlog",
             "enable.auto.commit", false, "auto.offset.reset", "earliest");
         return new KafkaConsumer<>(config, new ByteBufferDeserializer(), new ByteBufferDeserializer());
     }

@@ -29,6 +29,9 @@
  *       Commits offsets synchronously through librdkafka, with one consumer per group.
  *   probe commits BOOTSTRAP TOPIC CONNECTIONS IN_FLIGHT SECONDS
  *       Pipelines raw OffsetCommit requests, with one group per connection, and verifies each group's last offset.
+ *   probe paced BOOTSTRAP TOPIC SECONDS
+ *       Commits offsets asynchronously through librdkafka at a fixed rate. Warms up, prints `ready`, and waits for a
+ *       line on stdin. Then measures, verifies the last offsets, and prints `finished` with the commits per second.
  *   probe fetches BOOTSTRAP TOPIC PARTITIONS COUNT PID
  *       Opens a fetch session and measures the CPU time of broker process PID per empty fetch (idle_us), per record
  *       with no waiting fetch (record_us), and per record with a waiting fetch (awaited_us).
@@ -748,22 +751,31 @@ struct committer {
         int failed;
 };
 
+/* Returns a list with offset 0 of partition 0. */
+static rd_kafka_topic_partition_list_t *first_offset(const char *topic) {
+        rd_kafka_topic_partition_list_t *offsets = rd_kafka_topic_partition_list_new(1);
+        rd_kafka_topic_partition_list_add(offsets, topic, 0)->offset = 0;
+        return offsets;
+}
+
+/* Returns a consumer that has committed `offsets`, or NULL. It retries because a new coordinator may not be ready. */
+static rd_kafka_t *open_group(const char *bootstrap, const char *group, rd_kafka_topic_partition_list_t *offsets) {
+        rd_kafka_conf_t *conf = base_config(bootstrap);
+        set(conf, "group.id", group);
+        set(conf, "enable.auto.commit", "false");
+        rd_kafka_t *handle = client(RD_KAFKA_CONSUMER, conf);
+        for (int64_t since = clock_us(); clock_us() - since < RESPONSE_TIMEOUT_US;)
+                if (!rd_kafka_commit(handle, offsets, 0))
+                        return handle;
+        return NULL;
+}
+
 /* Thread body for one group: commits offsets synchronously through librdkafka. */
 static void *commit_and_wait(void *opaque) {
         struct committer *self = opaque;
-        rd_kafka_conf_t *conf = base_config(self->bootstrap);
-        set(conf, "group.id", self->group);
-        set(conf, "enable.auto.commit", "false");
-        rd_kafka_t *handle = client(RD_KAFKA_CONSUMER, conf);
-        rd_kafka_topic_partition_list_t *offsets = rd_kafka_topic_partition_list_new(1);
-        rd_kafka_topic_partition_list_add(offsets, self->topic, 0);
-        /* The first commit is untimed. It is retried because a new coordinator may not be ready yet. */
-        for (int64_t since = clock_us(); !self->failed;) {
-                offsets->elems[0].offset = 0;
-                if (!rd_kafka_commit(handle, offsets, 0))
-                        break;
-                self->failed = clock_us() - since > RESPONSE_TIMEOUT_US;
-        }
+        rd_kafka_topic_partition_list_t *offsets = first_offset(self->topic);
+        rd_kafka_t *handle = open_group(self->bootstrap, self->group, offsets);
+        self->failed = !handle;
         pthread_barrier_wait(self->connected);
         int64_t until = clock_us() + self->seconds * 1000000;
         for (long i = 1; !self->failed && clock_us() < until; i++) {
@@ -978,6 +990,81 @@ static int commits(char **arg) {
                               parse_number(arg[4], 1, 100), commit_in_flight);
 }
 
+#define PACED_GROUPS 50
+#define PACED_MAX_IN_FLIGHT 200
+/* Slightly above the required 10,000, because the measured rate cannot exceed the offered one. */
+#define PACED_COMMITS_PER_SECOND 10500
+
+struct paced_group {
+        rd_kafka_t *handle;
+        rd_kafka_queue_t *results;
+        long in_flight, acknowledged;
+};
+
+static void on_commit(rd_kafka_t *handle, rd_kafka_resp_err_t error, rd_kafka_topic_partition_list_t *offsets,
+                      void *opaque) {
+        struct paced_group *group = opaque;
+        (void)handle;
+        group->in_flight--;
+        group->acknowledged += !error && !offsets->elems[0].err;
+}
+
+/* Handles the results of a group's commits until at most `max_in_flight` remain. */
+static void collect_commits(struct paced_group *group, long max_in_flight) {
+        while (rd_kafka_queue_poll_callback(group->results, group->in_flight > max_in_flight ? 100 : 0) > 0 ||
+               group->in_flight > max_in_flight) {
+        }
+}
+
+/* Commits the next offset for all groups in each round, and returns the acknowledged commits per second. */
+static double commit_rounds(struct paced_group *groups, rd_kafka_topic_partition_list_t *offsets, int64_t duration_us) {
+        int64_t start = clock_us();
+        long acknowledged = 0;
+        for (int64_t round = 0; clock_us() - start < duration_us; round++) {
+                sleep_until_us(start + round * PACED_GROUPS * 1000000 / PACED_COMMITS_PER_SECOND);
+                offsets->elems[0].offset++;
+                for (struct paced_group *group = groups; group < groups + PACED_GROUPS; group++) {
+                        collect_commits(group, PACED_MAX_IN_FLIGHT - 1);
+                        if (!rd_kafka_commit_queue(group->handle, offsets, group->results, on_commit, group))
+                                group->in_flight++;
+                }
+        }
+        for (struct paced_group *group = groups; group < groups + PACED_GROUPS; group++) {
+                collect_commits(group, 0);
+                acknowledged += group->acknowledged;
+                group->acknowledged = 0;
+        }
+        return (double)acknowledged * 1e6 / (double)(clock_us() - start);
+}
+
+static int paced(char **arg) {
+        int64_t duration_us = parse_number(arg[2], 1, 1000) * 1000000;
+        rd_kafka_topic_partition_list_t *offsets = first_offset(arg[1]), *stored = first_offset(arg[1]);
+        struct paced_group groups[PACED_GROUPS] = {0};
+        for (int i = 0; i < PACED_GROUPS; i++) {
+                char name[32];
+                snprintf(name, sizeof name, "paced-%d", i);
+                if (!(groups[i].handle = open_group(arg[0], name, offsets)))
+                        return FAILED;
+                groups[i].results = rd_kafka_queue_new(groups[i].handle);
+        }
+        commit_rounds(groups, offsets, duration_us / 2);
+        printf("ready\n");
+        if (getchar() == EOF)
+                return FAILED;
+
+        double rate = commit_rounds(groups, offsets, duration_us);
+        for (int i = 0; i < PACED_GROUPS; i++) {
+                rd_kafka_resp_err_t error = rd_kafka_committed(groups[i].handle, stored, RESPONSE_TIMEOUT_US / 1000);
+                if (error || stored->elems[0].offset != offsets->elems[0].offset) {
+                        fprintf(stderr, "probe: the group paced-%d lacks its last offset\n", i);
+                        return FAILED;
+                }
+        }
+        printf("finished rate=%.1f\n", rate);
+        return OK;
+}
+
 /* ---- fetch sessions --------------------------------------------------------------------------------------------- */
 
 /* Returns a process's CPU time, or -1. It reads the CPU clock, as the 10 ms ticks in /proc are too coarse. */
@@ -1101,7 +1188,7 @@ int main(int count, char **arg) {
             {"version", 0, 0, version}, {"ready", 2, 2, ready},     {"create", 6, 7, create},
             {"delete", 2, 1000, delete}, {"fill", 4, 4, fill},       {"consume", 5, 5, consume},
             {"latency", 6, 6, latency}, {"window", 6, 6, window}, {"metadata", 2, 2, metadata},
-            {"commit", 4, 4, commit},   {"commits", 5, 5, commits},
+            {"commit", 4, 4, commit},   {"commits", 5, 5, commits}, {"paced", 3, 3, paced},
             {"fetches", 5, 5, fetches}, {"cpu", 1, 1, cpu},
             {"--load", 1, 1, load},     {"assigned", 5, 5, assigned},
         };

@@ -62,7 +62,7 @@ pub struct SustainedRow {
     pub loses_power: bool,
 }
 
-/// Work that competes with the producers of a [`SustainedRow`]. `probe/BackgroundTask.java` implements it.
+/// Work that competes with the producers of a [`SustainedRow`]. The programs in `probe` implement it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum BackgroundTask {
     /// A consumer reads records that are not in the page cache.

@@ -68,7 +68,7 @@ fn run_row(bench: &Bench, program: &ClientProgram, broker: Broker, row: Sustaine
     let mut topic = Topic::create(bench, &cluster, row.partitions)?;
     // This waits for every leader.
     topic.write(topic.partitions.clone(), ONE_RECORD)?;
-    let task = row.task.map(|task| prepare_task(bench, program, &cluster, &disks, task)).transpose()?;
+    let task = row.task.map(|task| prepare_task(bench, program, &cluster, &topic, &disks, task)).transpose()?;
     let producers = warm_up(bench, program, &cluster, &topic.name, row)?;
     disks[0].wait_until_steady()?;
 
@@ -102,14 +102,22 @@ fn prepare_task(
     bench: &Bench,
     program: &ClientProgram,
     cluster: &Cluster,
+    topic: &Topic,
     disks: &[Disk],
     task: BackgroundTask,
 ) -> Result<(RunningProgram, Metric), MeasureError> {
     let seconds = bench.plan.sustained_duration.as_secs().to_string();
-    let running = program.start(&["BackgroundTask", task.name(), &cluster.target().bootstrap, &seconds])?;
+    let bootstrap = cluster.target().bootstrap;
+    let (running, metric) = if task == BackgroundTask::Commits {
+        // Java consumers need so much CPU time for each commit that they would limit the rate on a small machine.
+        let probe = ClientProgram::new("the probe", &bench.tools.probe());
+        (probe.start(&["paced", &bootstrap, &topic.name, &seconds])?, Metric::Rate)
+    } else {
+        (program.start(&["BackgroundTask", task.name(), &bootstrap, &seconds])?, Metric::BackgroundMegabytes)
+    };
     running.wait_for("ready", PHASE_TIMEOUT)?;
     disks.iter().try_for_each(Disk::evict_segments)?;
-    Ok((running, if task == BackgroundTask::Commits { Metric::Rate } else { Metric::BackgroundMegabytes }))
+    Ok((running, metric))
 }
 
 /// Starts the producers, and returns when they have warmed up themselves and the brokers.
