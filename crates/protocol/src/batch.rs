@@ -188,6 +188,16 @@ impl BatchHeader {
     }
 }
 
+/// Iterates over the headers of consecutive record batches. It checks no CRC, and the last batch can be
+/// incomplete.
+pub fn batch_headers(mut batches: &[u8]) -> impl Iterator<Item = BatchHeader> {
+    std::iter::from_fn(move || {
+        let header = BatchHeader::parse(batches)?;
+        batches = header.size().and_then(|size| batches.get(size..)).unwrap_or_default();
+        Some(header)
+    })
+}
+
 /// Returns a copy of a batch without the transactional flag. `body` is the data after the 61-byte header.
 pub fn without_transactional_flag(header: &BatchHeader, body: &[u8]) -> Vec<u8> {
     let mut header = BatchHeader { attributes: header.attributes & !TRANSACTIONAL, ..*header };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_env::block::Block;
 use chronik_env::fs::{File, FileSlice, is_unreadable, read_exact_at};
-use chronik_protocol::batch::{BatchHeader, HEADER_LEN, crc_of};
+use chronik_protocol::batch::{BatchHeader, HEADER_LEN, batch_headers, crc_of};
 use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::types::Offset;
 
@@ -18,6 +18,8 @@ use crate::shared::Shared;
 
 /// The number of most recently written bytes of a log that are assumed to be in the page cache.
 const HOT_TAIL_BYTES: u64 = 4 << 20;
+/// The size in bytes from which a cold read counts as part of a backlog. It is Linux's default read-ahead size.
+const MIN_BACKLOG_READ_BYTES: usize = 128 << 10;
 
 /// A read handle for one log. It is cheap to clone and takes no lock that the writer holds during a write.
 #[derive(Clone)]
@@ -105,7 +107,21 @@ impl LogReader {
         if position >= end || is_active && segment.is_recent(position, HOT_TAIL_BYTES) {
             return false;
         }
-        segment.file(&self.shared).is_ok_and(|file| !file.is_cached(position) || !file.is_cached(end - 1))
+        // The kernel reads ahead of a consumer of a backlog, so its next bytes are usually cached. The thread that
+        // touches them must then allocate and request the next megabytes, which takes as long as a short fsync.
+        segment.continues_cold_read(from)
+            || segment.file(&self.shared).is_ok_and(|file| !file.is_cached(position) || !file.is_cached(end - 1))
+    }
+
+    /// Loads a range for which [`LogReader::is_cold`] is true into the page cache. If it is large, the read that
+    /// follows it in its segment counts as cold too. Errors are left for the next read to report.
+    pub fn prefetch(&self, from: Offset, max_bytes: usize) {
+        let bytes = self.read(from, max_bytes, true, Offset::MAX).unwrap_or_default();
+        if let Some(last) = batch_headers(&bytes).last().filter(|_| bytes.len() >= MIN_BACKLOG_READ_BYTES)
+            && let Some(segment) = self.shared.segments.load().iter().rfind(|it| it.base_offset <= last.base_offset)
+        {
+            segment.mark_cold_read(last.next_offset());
+        }
     }
 
     /// Replaces `read` with [`ReadError::Removed`] if the log was deleted, because the data or error may come from
@@ -160,17 +176,12 @@ impl LogReader {
 
     /// Repairs the first of `batches` whose leader epoch differs from the leader epoch cache. Returns whether the file
     /// was changed, in which case the caller must read it again.
-    fn repair_epochs(&self, mut batches: &[u8]) -> bool {
+    fn repair_epochs(&self, batches: &[u8]) -> bool {
         let epochs = self.shared.epochs.load();
-        while let Some(header) = BatchHeader::parse(batches) {
-            if !epochs.matches_batch(&header) {
-                // The records passed their CRC check, so they are served even if the corrupt leader epoch in the batch
-                // header cannot be repaired.
-                return self.shared.repair_epoch(header.base_offset).unwrap_or(false);
-            }
-            batches = header.size().and_then(|size| batches.get(size..)).unwrap_or_default();
-        }
-        false
+        let mismatch = batch_headers(batches).find(|header| !epochs.matches_batch(header));
+        // The records passed their CRC check, so they are served even if the corrupt leader epoch in the batch header
+        // cannot be repaired.
+        mismatch.is_some_and(|header| self.shared.repair_epoch(header.base_offset).unwrap_or(false))
     }
 
     fn try_read(

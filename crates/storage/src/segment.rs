@@ -62,7 +62,16 @@ enum IndexState {
 #[derive(Default)]
 struct Hints {
     next: usize,
-    ends: [(Offset, u32); HINT_COUNT],
+    ends: [ReadEnd; HINT_COUNT],
+}
+
+/// The place at which a read has ended, and at which its reader is likely to continue.
+#[derive(Clone, Copy, Default)]
+struct ReadEnd {
+    offset: Offset,
+    position: u32,
+    /// Whether the read was large and had to wait for the disk.
+    is_cold: bool,
 }
 
 impl Segment {
@@ -79,7 +88,10 @@ impl Segment {
             indexes_used: AtomicBool::new(false),
             indexes: RwLock::new(IndexState::Unloaded),
             cached_max_timestamp: AtomicI64::new(UNKNOWN_TIMESTAMP),
-            hints: Mutex::new(Hints { next: 0, ends: [(Offset::UNKNOWN, 0); HINT_COUNT] }),
+            hints: Mutex::new(Hints {
+                next: 0,
+                ends: [ReadEnd { offset: Offset::UNKNOWN, ..ReadEnd::default() }; HINT_COUNT],
+            }),
         })
     }
 
@@ -281,16 +293,26 @@ impl Segment {
     /// Returns the position at which to continue reading from `offset`, if a recent read ended there.
     pub fn hint(&self, offset: Offset) -> Option<u64> {
         let hints = self.hints.lock();
-        hints.ends.iter().find(|(end, _)| *end == offset).map(|(_, position)| u64::from(*position))
+        hints.ends.iter().find(|end| end.offset == offset).map(|end| u64::from(end.position))
     }
 
     /// Records that a read ended at `position` and that `offset` is the next offset to read.
     pub fn add_hint(&self, offset: Offset, position: u64) {
         let mut hints = self.hints.lock();
-        if hints.ends.iter().all(|(end, _)| *end != offset) {
+        if hints.ends.iter().all(|end| end.offset != offset) {
             let at = hints.next;
-            hints.ends[at] = (offset, position as u32);
+            hints.ends[at] = ReadEnd { offset, position: position as u32, is_cold: false };
             hints.next = (at + 1) % HINT_COUNT;
         }
+    }
+
+    /// Records that the recent read that ended at `offset` was large and had to wait for the disk.
+    pub fn mark_cold_read(&self, offset: Offset) {
+        self.hints.lock().ends.iter_mut().for_each(|end| end.is_cold |= end.offset == offset);
+    }
+
+    /// Returns whether a read from `offset` continues one that was passed to [`Segment::mark_cold_read`].
+    pub fn continues_cold_read(&self, offset: Offset) -> bool {
+        self.hints.lock().ends.iter().any(|end| end.offset == offset && end.is_cold)
     }
 }

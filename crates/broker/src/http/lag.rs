@@ -5,12 +5,12 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
 use chronik_metadata::Topic;
-use chronik_protocol::batch::BatchHeader;
+use chronik_protocol::batch::{BatchHeader, batch_headers};
 use chronik_protocol::types::{Offset, PartitionId};
 
 use super::MonitoredBroker;
 use crate::context::state::Session;
-use crate::partitions::{Partition, batch_headers};
+use crate::partitions::Partition;
 
 /// The number of append times in each of the cache's two generations. It fills a hash table of 280 KB.
 const MAX_CACHED_TIMES: usize = 14_336;

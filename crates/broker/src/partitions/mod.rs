@@ -54,7 +54,6 @@ pub(crate) use self::compaction::LogCleaner;
 pub(crate) use self::markers::MarkerWriter;
 pub(crate) use self::partition::{
     LeaderResponse, ListedOffsets, NextFetch, Offsets, Partition, ProduceError, ProducerChecks, Transaction,
-    batch_headers,
 };
 pub(crate) use self::produce_rules::produce_rules;
 pub(crate) use self::producer_budget::ProducerBudget;

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_env::task::{Pool, blocking_on};
+use chronik_protocol::batch::batch_headers;
 use chronik_protocol::types::Offset;
 use chronik_storage::ReadError;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::{Partition, Partitions, batch_headers};
+use super::{Partition, Partitions};
 
 /// Number of bytes that the scrubber reads per step.
 const SCRUB_READ_BYTES: usize = 1 << 20;

@@ -232,3 +232,27 @@ fn lookups_match_linear_scan() {
         }
     }
 }
+
+#[test]
+fn reads_of_a_backlog_stay_cold_until_the_end_of_the_segment() {
+    const READ_BYTES: usize = 250_000;
+    let disk = disk();
+    let options = LogOptions { segment_bytes: 650_000, ..options() };
+    let mut log = open(&disk, &options, with_recovery_point(0), LastShutdown::Clean).0;
+    append_some(&mut log, 13, 100_000);
+    let reader = log.reader();
+    let is_cold = |offset| reader.is_cold(Offset(offset), READ_BYTES);
+    // The simulated disk has everything cached, like a kernel that reads ahead.
+    assert!(!is_cold(2));
+
+    for offset in [0, 2] {
+        reader.prefetch(Offset(offset), READ_BYTES);
+        assert_eq!(read_range(&log, offset, offset + 2).len(), 2);
+        assert!(is_cold(offset + 2));
+    }
+    assert!(!is_cold(3), "another consumer reads from the cache");
+    reader.prefetch(Offset(4), READ_BYTES);
+    assert!(!is_cold(6), "the next segment may be cached");
+    reader.prefetch(Offset(6), 1);
+    assert!(!is_cold(7), "a small read is not part of a backlog");
+}

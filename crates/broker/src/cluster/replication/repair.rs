@@ -11,6 +11,7 @@ use chronik_env::Env;
 use chronik_env::task::{Pool, blocking_on};
 use chronik_metadata::Partition as PartitionMetadata;
 use chronik_metadata_log::ControllerHandle;
+use chronik_protocol::batch::batch_headers;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::messages::FetchRequest;
@@ -25,7 +26,7 @@ use crate::cluster::peers::FETCH_VERSION;
 use crate::cluster::peers::Peers;
 use crate::context::settings::LiveSettings;
 use crate::context::stop::Stop;
-use crate::partitions::{Partition, Partitions, batch_headers};
+use crate::partitions::{Partition, Partitions};
 
 /// Interval between checks for partitions that need repair. A read that finds corruption triggers a check immediately.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

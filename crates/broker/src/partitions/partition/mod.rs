@@ -268,12 +268,3 @@ impl State {
         self.role.add_conditions(self.repair.conditions(&self.log))
     }
 }
-
-/// Iterates over the headers of consecutive record batches.
-pub(crate) fn batch_headers(mut batches: &[u8]) -> impl Iterator<Item = BatchHeader> {
-    std::iter::from_fn(move || {
-        let header = BatchHeader::parse(batches)?;
-        batches = header.size().and_then(|size| batches.get(size..)).unwrap_or_default();
-        Some(header)
-    })
-}

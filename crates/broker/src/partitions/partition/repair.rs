@@ -3,6 +3,7 @@
 //! Corrupt bytes are overwritten in place, and lost segments are filled again. If a range cannot be repaired in place,
 //! the replica truncates its log there and replicates the rest again (`docs/decisions/corruption.md`).
 
+use chronik_protocol::batch::batch_headers;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_replication::{Condition, RepairVerdict, ReplicaHealth};
 use chronik_storage::CorruptRange;
@@ -10,7 +11,7 @@ use tracing::{error, info, warn};
 
 use super::durable_log::Truncation;
 use super::repair_state::fetch_offset;
-use super::{Partition, State, batch_headers};
+use super::{Partition, State};
 
 impl Partition {
     /// Returns whether the log has corrupt or missing records. Does not take the state lock.

@@ -2,6 +2,7 @@
 //! watermark and when produce requests are acknowledged, and writes no records.
 
 use chronik_config::FlushMode;
+use chronik_protocol::batch::batch_headers;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::min_isr::MinIsr;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 
 use super::delayed_produces::{AckResult, DelayedProduces};
 use super::durable_log::DurableLog;
-use super::{LeaderResponse, ProduceError, batch_headers};
+use super::{LeaderResponse, ProduceError};
 
 pub(crate) struct ReplicaRole {
     role: Role,

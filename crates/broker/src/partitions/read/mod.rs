@@ -212,8 +212,7 @@ impl<'a> PartitionReader<'a> {
     async fn prefetch(&self, log: &LogReader, from: Offset, max_bytes: usize) {
         if from < log.log_end_offset() && log.is_cold(from, max_bytes) {
             let log = log.clone();
-            let read = move || drop(log.read(from, max_bytes, true, Offset::MAX));
-            blocking_on(&*self.partitions.env.tasks, Pool::LogIo, read).await;
+            blocking_on(&*self.partitions.env.tasks, Pool::LogIo, move || log.prefetch(from, max_bytes)).await;
         }
     }
 

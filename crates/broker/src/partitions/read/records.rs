@@ -1,6 +1,7 @@
 //! The rules of a read: which positions are valid, where it ends, and what accompanies its records.
 
 use bytes::Bytes;
+use chronik_protocol::batch::batch_headers;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::fault_injection::{Fault, is_injected};
 use chronik_protocol::types::{LeaderEpoch, Offset};
@@ -10,7 +11,7 @@ use chronik_storage::{AbortedError, AbortedTransaction, BatchSlice, ReadError};
 use super::PartitionReader;
 use crate::context::log_limit::log_limited;
 use crate::limits::time_slice::TimeSlice;
-use crate::partitions::{Offsets, batch_headers};
+use crate::partitions::Offsets;
 
 /// The number of times that a read of stable records is attempted if the log changes during it.
 const MAX_READ_ATTEMPTS: usize = 3;

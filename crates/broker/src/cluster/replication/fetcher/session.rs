@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_config::BrokerConfig;
+use chronik_protocol::batch::batch_headers;
 use chronik_protocol::clean_offset;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState};
@@ -18,7 +19,7 @@ use tokio::time::Instant;
 
 use super::deferred::DeferredAppends;
 use super::{FetcherContext, FollowedPartitions, FollowerAssignment};
-use crate::partitions::{LeaderResponse, NextFetch, Partition, ReplicationThrottle, batch_headers};
+use crate::partitions::{LeaderResponse, NextFetch, Partition, ReplicationThrottle};
 
 /// Backoff for a partition that cannot be fetched right now, for example because the leader has not yet learned that it
 /// is the leader.
