@@ -17,8 +17,8 @@ use tokio::sync::oneshot;
 
 use crate::settings;
 
-/// The number of broker worker threads. Connections are assigned round-robin, so a blocked connection does not block
-/// the next few.
+/// The number of broker worker threads. Connections are spread evenly over them, so a blocked connection does not
+/// block the next few.
 pub const WORKERS: usize = 4;
 
 /// A test's handle to a broker that runs on real threads.

@@ -116,7 +116,7 @@ pub use files::{DEFAULT_INDEX_BYTES, DEFAULT_OPEN_FILES, FileCache};
 pub use log::Log;
 pub use options::{CheckpointedOffsets, LastShutdown, LogOptions, ReplicaOptions};
 pub use producers::{ProducerStates, SequenceCheck, SequenceError};
-pub use reader::{BatchSlice, LogReader};
+pub use reader::{BatchSlice, LogReader, Residency};
 pub use recovery::RecoveryReport;
 pub use retention::RetentionResult;
 pub use sync::SyncTicket;

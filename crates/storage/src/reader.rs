@@ -27,6 +27,17 @@ pub struct LogReader {
     pub(crate) shared: Arc<Shared>,
 }
 
+/// The place from which a read gets its records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Residency {
+    /// The page cache, so the read does not wait for the disk.
+    Cached,
+    /// The disk.
+    OnDisk,
+    /// Either of them. Finding the records may itself have to wait for the disk.
+    Unknown,
+}
+
 /// The reason a single read attempt failed.
 enum AttemptError {
     /// The batch at this position is invalid. The caller scans the segment for corruption and retries.
@@ -86,38 +97,41 @@ impl LogReader {
         self.unless_removed(self.read_with_retries(from, max_bytes, at_least_one, before))
     }
 
-    /// Returns whether a read of `max_bytes` from offset `from` is likely to wait for the disk. For a reader near the
-    /// end of a log that is being written, this needs no system call.
-    pub fn is_cold(&self, from: Offset, max_bytes: usize) -> bool {
+    /// Estimates whether a read of `max_bytes` from offset `from` has to wait for the disk. For a reader near the end of
+    /// a log that is being written, this needs no system call.
+    pub fn residency(&self, from: Offset, max_bytes: usize) -> Residency {
         if self.shared.are_names_changing() {
-            return true;
+            return Residency::Unknown;
         }
         let segments = self.shared.segments.load();
         let Some(at) = segments.partition_point(|segment| segment.base_offset <= from).checked_sub(1) else {
-            return false;
+            return Residency::Cached;
         };
         let segment = &segments[at];
         let is_active = at + 1 == segments.len();
         let start = (from == segment.base_offset).then_some(0);
         let known = start.or_else(|| segment.hint(from)).map(|position| (position, position));
         let Some((position, highest)) = known.or_else(|| segment.with_loaded_indexes(|all| all.bounds(from))) else {
-            return true;
+            return Residency::Unknown;
         };
         let end = segment.size().min(highest.saturating_add(max_bytes as u64));
         if position >= end || is_active && segment.is_recent(position, HOT_TAIL_BYTES) {
-            return false;
+            return Residency::Cached;
         }
         // The kernel reads ahead of a consumer of a backlog, so its next bytes are usually cached. The thread that
-        // touches them must then allocate and request the next megabytes, which takes as long as a short fsync.
-        segment.continues_cold_read(from)
-            || segment.file(&self.shared).is_ok_and(|file| !file.is_cached(position) || !file.is_cached(end - 1))
+        // touches them must then allocate and request the next megabytes, which can take milliseconds.
+        let is_cold = segment.continues_cold_read(from)
+            || segment.file(&self.shared).is_ok_and(|file| !file.is_cached(position) || !file.is_cached(end - 1));
+        if is_cold { Residency::OnDisk } else { Residency::Cached }
     }
 
-    /// Loads a range for which [`LogReader::is_cold`] is true into the page cache. If it is large, the read that
-    /// follows it in its segment counts as cold too. Errors are left for the next read to report.
-    pub fn prefetch(&self, from: Offset, max_bytes: usize) {
+    /// Loads a range with the given [`LogReader::residency`] into the page cache. If it is large and was on the disk,
+    /// the read that continues it in its segment counts as being on the disk too. The next read reports any error.
+    pub fn prefetch(&self, from: Offset, max_bytes: usize, residency: Residency) {
         let bytes = self.read(from, max_bytes, true, Offset::MAX).unwrap_or_default();
-        if let Some(last) = batch_headers(&bytes).last().filter(|_| bytes.len() >= MIN_BACKLOG_READ_BYTES)
+        if residency == Residency::OnDisk
+            && bytes.len() >= MIN_BACKLOG_READ_BYTES
+            && let Some(last) = batch_headers(&bytes).last()
             && let Some(segment) = self.shared.segments.load().iter().rfind(|it| it.base_offset <= last.base_offset)
         {
             segment.mark_cold_read(last.next_offset());

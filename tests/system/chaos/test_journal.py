@@ -129,8 +129,11 @@ def test_journal_is_replayed_on_a_full_disk(start_cluster, reserve):
     cluster = start_cluster(1, SETTINGS | reserve, disk=DISK)
     client, node = RawClient(cluster), cluster[1]
     orders = TopicHistory(client, "orders", [node])
-    for _ in range(60):
-        orders.write_unique(client, 1, 100_000)
+    # Together, these records exceed the small reserve. No log has enough of them to flush its segment.
+    others = [TopicHistory(client, f"other-{number}", [node]) for number in range(16)]
+    for other in others:
+        for value_bytes in [10, 120_000, 120_000]:
+            other.write_unique(client, 1, value_bytes)
 
     def lose_power_with_journaled_records() -> bool:
         cluster.start()
@@ -142,6 +145,7 @@ def test_journal_is_replayed_on_a_full_disk(start_cluster, reserve):
     wait_until("records exist only in the journal", lose_power_with_journaled_records)
     node.disk.fill()
     node.spawn()
-    orders.check_records(client)
+    for topic in [orders, *others]:
+        topic.check_records(client)
     node.disk.ballast.unlink()
     orders.write_unique(client, 1)

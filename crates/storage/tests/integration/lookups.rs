@@ -12,7 +12,7 @@ use chronik_protocol::batch::Compression;
 use chronik_protocol::compression::Limits;
 use chronik_protocol::records::iterate;
 use chronik_protocol::types::{LeaderEpoch, Offset};
-use chronik_storage::{FileCache, LastShutdown, Log, LogOptions, LogReader, ReadError, TimestampedOffset};
+use chronik_storage::{FileCache, LastShutdown, Log, LogOptions, LogReader, ReadError, Residency, TimestampedOffset};
 
 use crate::common::*;
 
@@ -241,18 +241,19 @@ fn reads_of_a_backlog_stay_cold_until_the_end_of_the_segment() {
     let mut log = open(&disk, &options, with_recovery_point(0), LastShutdown::Clean).0;
     append_some(&mut log, 13, 100_000);
     let reader = log.reader();
-    let is_cold = |offset| reader.is_cold(Offset(offset), READ_BYTES);
+    let is_cold = |offset| reader.residency(Offset(offset), READ_BYTES) == Residency::OnDisk;
     // The simulated disk has everything cached, like a kernel that reads ahead.
+    reader.prefetch(Offset(0), READ_BYTES, Residency::Unknown);
     assert!(!is_cold(2));
 
     for offset in [0, 2] {
-        reader.prefetch(Offset(offset), READ_BYTES);
+        reader.prefetch(Offset(offset), READ_BYTES, Residency::OnDisk);
         assert_eq!(read_range(&log, offset, offset + 2).len(), 2);
         assert!(is_cold(offset + 2));
     }
     assert!(!is_cold(3), "another consumer reads from the cache");
-    reader.prefetch(Offset(4), READ_BYTES);
+    reader.prefetch(Offset(4), READ_BYTES, Residency::OnDisk);
     assert!(!is_cold(6), "the next segment may be cached");
-    reader.prefetch(Offset(6), 1);
+    reader.prefetch(Offset(6), 1, Residency::OnDisk);
     assert!(!is_cold(7), "a small read is not part of a backlog");
 }

@@ -4,7 +4,7 @@ use chronik_env::fs::{Disk, replace_file};
 use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, SimDisk};
 use chronik_protocol::batch::{BatchHeader, Compression, HEADER_LEN};
 use chronik_protocol::types::{LeaderEpoch, Offset};
-use chronik_storage::{LastShutdown, Log, LogOptions, RecoveryReport, ReplicaOptions};
+use chronik_storage::{LastShutdown, Log, LogOptions, RecoveryReport, ReplicaOptions, Residency};
 
 use crate::common::*;
 
@@ -71,7 +71,7 @@ fn truncation_does_not_read_the_start_of_the_segment() {
     disk.make_unreadable(&dir().join(FIRST_SEGMENT), 0).expect("the segment exists");
     log.truncate_to(Offset(46)).expect("truncate the log");
     assert_eq!(header_of(&read_range(&log, 45, 46)[0]).base_offset, 45);
-    assert!(!log.reader().is_cold(Offset(44), 1) && !disk.has_failed_call());
+    assert!(log.reader().residency(Offset(44), 1) == Residency::Cached && !disk.has_failed_call());
 }
 
 #[test]

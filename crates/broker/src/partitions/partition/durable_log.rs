@@ -31,9 +31,9 @@ const MAX_UNCOMMITTED_APPENDS: usize = 16_384;
 /// The unflushed bytes at which a log with `flush.mode=async` starts an fsync. A much larger one would occupy the disk
 /// for seconds, and delay the fsyncs of the metadata log and of other partitions.
 const MAX_ASYNC_BYTES: u64 = 16 << 20;
-/// The same for a log whose records are durable in the journal. Its producers wait for the journal's commits, which
-/// queue behind this fsync for 4 ms on a disk with 125 MB/s.
-const MAX_JOURNALED_BYTES: u64 = 512 << 10;
+/// The same for a log whose records are durable in the journal, in KiB. The journal's commits queue behind such an
+/// fsync for about 4 ms on a disk with 125 MB/s. The values differ so that equally loaded logs do not flush together.
+const MAX_JOURNALED_KIB: [u64; 8] = [288, 544, 416, 672, 352, 608, 480, 736];
 /// The size in bytes of the record in a marker.
 const MARKER_RECORD_BYTES: usize = 17;
 
@@ -391,7 +391,10 @@ impl DurableLog {
     /// Returns whether an fsync should start: for an acknowledgment, to free file descriptors, or to keep it small.
     pub(super) fn is_sync_due(&self) -> bool {
         let max_bytes = match self.config.flush_mode {
-            FlushMode::Sync => MAX_JOURNALED_BYTES,
+            FlushMode::Sync => {
+                let slot = (self.key.topic_id.as_u128() as usize).wrapping_add(self.key.index.0 as usize);
+                MAX_JOURNALED_KIB[slot % MAX_JOURNALED_KIB.len()] << 10
+            }
             FlushMode::Async => MAX_ASYNC_BYTES,
         };
         self.awaits_sync() || self.should_sync() || self.appended_bytes - self.pacer.covered_bytes >= max_bytes

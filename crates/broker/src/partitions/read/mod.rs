@@ -16,7 +16,7 @@ use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId, PartitionKey};
 use chronik_replication::Consequence;
-use chronik_storage::{LogReader, ReadError, TimestampedOffset};
+use chronik_storage::{LogReader, ReadError, Residency, TimestampedOffset};
 use tokio::sync::Semaphore;
 
 pub(crate) use self::records::{Batches, Isolation, ReadOutcome, ReadRequest, ReadResult, Requester};
@@ -210,9 +210,11 @@ impl<'a> PartitionReader<'a> {
 
     /// Loads records into the page cache if they are not there. Errors are left for the next read to report.
     async fn prefetch(&self, log: &LogReader, from: Offset, max_bytes: usize) {
-        if from < log.log_end_offset() && log.is_cold(from, max_bytes) {
+        let residency = if from < log.log_end_offset() { log.residency(from, max_bytes) } else { Residency::Cached };
+        if residency != Residency::Cached {
             let log = log.clone();
-            blocking_on(&*self.partitions.env.tasks, Pool::LogIo, move || log.prefetch(from, max_bytes)).await;
+            let load = move || log.prefetch(from, max_bytes, residency);
+            blocking_on(&*self.partitions.env.tasks, Pool::LogIo, load).await;
         }
     }
 

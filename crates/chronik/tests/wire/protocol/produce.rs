@@ -248,6 +248,6 @@ fn producers_that_each_open_two_connections_use_all_workers() {
     }
 
     // Another thread appends the first batch.
-    let mut written = broker.bytes_written_by_workers().into_iter().flatten();
-    assert!(written.all(|bytes| bytes >= 19 * VALUE_BYTES as u64), "{:?}", broker.bytes_written_by_workers());
+    let Some(written) = broker.bytes_written_by_workers() else { return };
+    assert!(written.len() == 2 && written.iter().all(|bytes| *bytes >= 19 * VALUE_BYTES as u64), "{written:?}");
 }

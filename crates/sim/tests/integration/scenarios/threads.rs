@@ -341,8 +341,9 @@ async fn client_per_worker(threaded: &Threaded) -> Vec<Client> {
     }
     clients[0].create("other", &[("retention.ms", "-1")]).await;
     clients[0].produce_all("other", &numbered("value", 0..1)).await;
+    // A connection can change its worker until its first Produce or Fetch request.
     for client in &mut clients {
-        assert_eq!(client.offset("other", EARLIEST).await, 0);
+        assert_eq!(client.fetch("other", 0).await, (0, numbered("value", 0..1)));
     }
     clients
 }

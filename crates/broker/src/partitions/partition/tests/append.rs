@@ -126,11 +126,11 @@ fn async_log_starts_a_flush_after_16_mib() {
 }
 
 #[test]
-fn journaled_log_is_flushed_in_steps_of_512_kib() {
+fn journaled_log_is_flushed_in_small_steps() {
     let fixture = with_journal();
-    let synced = Vec::from_iter((0..14).map(|sequence| append_durably(&fixture, sequence).0));
-    // The first batch of a segment is not journaled.
-    assert_eq!(synced, [1, 1, 1, 1, 1, 1, 7, 7, 7, 7, 7, 7, 13, 13]);
+    let synced = Vec::from_iter((0..18).map(|sequence| append_durably(&fixture, sequence).0));
+    // The first batch of a segment is not journaled, and this partition's step is 736 KiB.
+    assert_eq!(synced, [[1; 8].as_slice(), &[9; 8], &[17; 2]].concat());
 }
 
 #[test]
