@@ -97,8 +97,8 @@ impl LogReader {
         self.unless_removed(self.read_with_retries(from, max_bytes, at_least_one, before))
     }
 
-    /// Estimates whether a read of `max_bytes` from offset `from` has to wait for the disk. For a reader near the end of
-    /// a log that is being written, this needs no system call.
+    /// Estimates whether a read of `max_bytes` from offset `from` has to wait for the disk. For a reader near the end
+    /// of a log that is being written, this needs no system call.
     pub fn residency(&self, from: Offset, max_bytes: usize) -> Residency {
         if self.shared.are_names_changing() {
             return Residency::Unknown;
